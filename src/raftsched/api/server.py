@@ -23,6 +23,7 @@ from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
 from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.children.service import ChildService
 from raftsched.api.cluster.service import ClusterService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.dedup_service import DedupService
@@ -48,6 +49,7 @@ from raftsched.v1 import (
     backfill_pb2_grpc,
     bulk_pb2_grpc,
     calendar_pb2_grpc,
+    child_pb2_grpc,
     cluster_pb2_grpc,
     dedup_pb2_grpc,
     event_pb2_grpc,
@@ -245,6 +247,7 @@ def _public_services(gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSe
         _service(alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
         _service(event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
         _service(dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
+        _service(child_pb2_grpc.add_ChildServiceServicer_to_server, ChildService(gate, wall_ms)),
         _service(backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         _service(limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),
     )

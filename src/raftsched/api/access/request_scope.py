@@ -40,6 +40,7 @@ _LOOKS_LIKE_ID = re.compile(r"(.*_)?ids?")
 _KIND_OF_FIELD = {
     "job_id": resource_kinds.JOB,
     "job_ids": resource_kinds.JOB,
+    "parent_job_id": resource_kinds.JOB,
     "execution_id": resource_kinds.EXECUTION,
     "execution_ids": resource_kinds.EXECUTION,
     "adopt_id": resource_kinds.WORKFLOW,
@@ -58,6 +59,7 @@ _KIND_OF_WORD = {
 _UNCHECKED_IDS = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
+    r"|Parent\..*"
 )
 # These message fields are checked even when unset. A missing filter would match all namespaces. An update with `queue`
 # in its mask but no `job` message would move the job to the default queue, which the grant may not include.
@@ -80,6 +82,8 @@ def kind_of_id_field(field: Any) -> Kind | None:
         return None
     if field.name == "id":
         return [kind for word, kind in _KIND_OF_WORD.items() if word in owner][0]  # noqa: RUF015 It must raise LookupError.
+    if field.name == "execution_id" and "token" in field.containing_type.fields_by_name:
+        return resource_kinds.LEASED_EXECUTION
     return _KIND_OF_FIELD[field.name]
 
 
@@ -208,10 +212,10 @@ class _RequestCheck:
     def _meaning_of_empty(self, message: Any, id_fields: Iterable[str], inherited: str) -> str:
         """Returns the namespace that a message selects if it names none, or "" for all namespaces.
 
-        An update, and a filter with an id, concern one resource. `check` refuses it if it is in another namespace.
+        An update, a spawn and a filter with an id concern one resource. `check` refuses it in another namespace.
         """
         kind = message.DESCRIPTOR.name
-        if kind == "Job" and self._name == "UpdateJobRequest":
+        if kind == "Job" and self._name in ("UpdateJobRequest", "SpawnChildrenRequest"):
             return self._namespace
         if not _EMPTY_MEANS_ALL.fullmatch(kind) or (kind == "AuditFilter" and message.job_name):
             return inherited

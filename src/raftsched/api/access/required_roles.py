@@ -85,6 +85,11 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
     "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
+    "Child": {
+        _ANYONE: "ListChildren",
+        _START: "SignalJob",
+        Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren",
+    },
     "Worker": {Rule((ROLE_WORKER,), runs=True): "Connect"},
     "Cluster": {
         _VIEW: "GetStatus",

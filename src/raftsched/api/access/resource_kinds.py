@@ -122,6 +122,10 @@ EXECUTION = Kind(
     lambda view: view.state().executions,
     _job_of_execution,
 )
+# An execution in a call from its own handler. Its worker needs only the queue from which it was leased.
+LEASED_EXECUTION = Kind(
+    lambda view, execution: _execution_profiles(view, execution)[:1], EXECUTION.not_found, EXECUTION.newest
+)
 WORKFLOW = Kind(
     lambda view, workflow: _job_profiles(view, _steps(view, workflow)),
     lambda workflow: errors.WorkflowNotFound(workflow_id=str(workflow)),

@@ -193,6 +193,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "pause_job": ("job.pause", _record_fields("note")),
     "resume_job": ("job.resume", _record_fields()),
     "trigger_job": ("job.trigger", _record_fields("payload", "ignore_overlap")),
+    "signal_job": ("job.signal", _record_fields("signal", "execution", "value")),
     "cancel_job": ("job.cancel", _record_fields()),
     "delete_job": ("job.delete", _record_fields()),
     "change_workflow": ("workflow.pause", _workflow),

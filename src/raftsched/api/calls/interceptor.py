@@ -49,6 +49,8 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
     # An apply becomes many log entries, so this is the only limit on its total size.
     "/raftsched.v1.ApplyService/Apply": 16 << 20,
+    # The service checks the size of the page's jobs, and names the limit.
+    "/raftsched.v1.ChildService/SpawnChildren": 2 << 20,
 }
 # The size limit of all other requests. It is enough for one job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20

@@ -6,6 +6,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
+from raftsched.api.explain.waits import explain_wait
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
@@ -33,6 +34,8 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = why_ready_waits(ctx, row, f"{subject} waits")
         case ExecutionState.LEASED | ExecutionState.RUNNING:
             found = [_running(ctx, record, subject)]
+        case ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
+            found = [explain_wait(ctx, record, record.waiting, subject)]
         case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= ctx.now_ms:
             blocked = obstacles(ctx, ctx.profile(row.profile), "its next attempt waits")
             found = [_awaiting_retry(ctx, record, settings, subject), *blocked]

@@ -21,7 +21,7 @@ from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.queries.search.steps import Found
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
-from raftsched.store.executions import attempt_rows
+from raftsched.store.executions import attempt_rows, families
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.jobs.step_names import StepName
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
@@ -94,6 +94,7 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         pause_note=record.pause_note,
         pause_time=optional_timestamp(record.paused_ms or record.completed_paused_ms),
         workflow_id=record.workflow,
+        parent=_parent(record.parent),
     )
     job.MergeFromString(_settings(profile.SerializeToString()))
     if record.step is not None:
@@ -111,6 +112,14 @@ def job_message(record: JobRecord) -> job_pb2.Job:
     if record.last_execution_row is not None:
         job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row)))
     return job
+
+
+def _parent(family: families.Family | None) -> job_pb2.Parent | None:
+    return job_pb2.Parent(job_id=family.job, execution_id=family.execution) if family else None
+
+
+def counts_message(counts: families.Counts) -> job_pb2.ChildCounts:
+    return job_pb2.ChildCounts(**counts._asdict())
 
 
 def comparable_message(record: JobRecord) -> job_pb2.Job:
@@ -151,7 +160,8 @@ def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
 
 
 def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
-    row, step = record.row, record.step or _NO_STEP
+    row, step, wait = record.row, record.step or _NO_STEP, record.waiting
+    has_retry_time = row.status in _WAITS_TO_RUN_AGAIN and not (wait and wait.deadline_ms == families.NEVER_MS)
     return execution_pb2.Execution(
         id=record.id,
         job_id=row.job,
@@ -166,7 +176,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         token=row.token,
         worker=record.worker,
         error=row.error,
-        retry_time=optional_timestamp(row.changed_ms) if row.status in _WAITS_TO_RUN_AGAIN else None,
+        retry_time=optional_timestamp(row.changed_ms) if has_retry_time else None,
         replayed_as=0 if row.replayed_as == rows.DISCARDED else row.replayed_as,
         discarded=row.replayed_as == rows.DISCARDED,
         cause=cast("execution_pb2.ExecutionCause", row.cause or execution_pb2.EXECUTION_CAUSE_SCHEDULE),
@@ -181,6 +191,9 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         error_class=record.failure.error_class if record.failure else "",
         failure_group=record.failure.id if record.failure else "",
         change_time=timestamp(record.change_ms),
+        parent=_parent(record.parent),
+        children=counts_message(record.children) if record.children else None,
+        waiting=execution_pb2.Waiting(signal=wait.signal, returned=wait.returned) if wait else None,
     )
 
 

@@ -25,7 +25,7 @@ from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creat
 from raftsched.api.jobs.equivalent_retries import describes_jobs
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
 from raftsched.api.jobs.listing import JobListing
-from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.messages import counts_message, job_message
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job, resolve_upstreams
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
@@ -39,6 +39,7 @@ from raftsched.model.errors import (
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
+from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.state.queries.wait_reasons import job_wait_reason
@@ -122,6 +123,8 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             job = job_message(record)
             job.wait_reason = job_wait_reason(view, self._core.machine.worker_groups_of, record)
             job.awaits_replay = awaits_replay(view, record)
+            if counts := counts_of(view, record.row.last_execution):
+                job.children.CopyFrom(counts_message(counts))
             if key == "name":
                 job.earlier_ids.extend(predecessors.of_job(view, job.namespace, job.name, job.id))
             return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)

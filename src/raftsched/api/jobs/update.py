@@ -43,6 +43,8 @@ OUTPUT_ONLY = (
     "workflow_name",
     "step",
     "cron_words",
+    "parent",
+    "children",
 )
 # The settings that do not apply to a one-off. They are cleared when an update turns a recurring job into a one-off.
 _RECURRING_SETTINGS = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]

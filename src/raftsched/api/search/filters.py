@@ -10,13 +10,13 @@ from collections.abc import Sequence
 
 from raftsched.api.calls import validate
 from raftsched.api.jobs.names import id_of
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import interned_id, jobs_of_name
 from raftsched.store import keys
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JobFilter, JobState
@@ -57,7 +57,7 @@ def check_execution_filter(wanted: ExecutionFilter) -> None:
 
 
 def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
-    """Returns a validated filter unchanged. Raises UnknownName if its namespace, queue or handler is unknown."""
+    """Returns a validated filter unchanged. Raises UnknownName or JobNotFound if it names something unknown."""
     _check_known(view, wanted)
     return wanted
 
@@ -103,3 +103,7 @@ def _check_known(view: View, wanted: JobFilter | ExecutionFilter) -> None:
     interned_id(view, keys.NAMESPACE, wanted.namespace, "filter.namespace")
     interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
     interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")
+    if parent := wanted.parent_job_id:
+        levels.require(levels.LEVEL_4, level_of(view), field="filter.parent_job_id")
+        if job_table.get(view, keys.pack_id(parent)) is None:
+            raise JobNotFound(field="filter.parent_job_id", job_id=str(parent))

@@ -51,6 +51,7 @@ class Listing(IntEnum):
     WORKFLOW_RUN = 92
     ALERTS = 130
     GRANTS = 160
+    CHILDREN = 170
 
 
 class PagedRequest(Protocol):

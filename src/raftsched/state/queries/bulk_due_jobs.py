@@ -50,7 +50,7 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     """
     wanted, due = action.executions, action.due_jobs
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
-    for field in ("namespace", "queue", "handler", "name_contains", "search_steps"):
+    for field in ("namespace", "queue", "handler", "name_contains", "search_steps", "parent_job_id"):
         setattr(alike, field, getattr(wanted, field))
     matcher = ExecutionMatcher(view, wanted)
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):

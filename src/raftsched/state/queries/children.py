@@ -1,6 +1,7 @@
 """Reads a job's parent, and an execution's children and wait."""
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from raftsched.model.errors import ExecutionNotFound, InvalidField
@@ -93,6 +94,23 @@ def list_children(
         page.children.append(child)
         size_bytes += child.ByteSize()
     return page
+
+
+def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
+    """Returns the job ids of up to `most` unfinished children. The search is bounded, and may find none."""
+    executions, open_spawns = ExecutionReader(view), [one for one in spawns if one.unfinished]
+    if not open_spawns:
+        return []
+    # Children tend to end in order, so start a little before the first one that would then be unfinished.
+    first = open_spawns[0]
+    start = first.number, max(0, first.succeeded + first.failed - _MOST_EXAMINED // 2)
+    unfinished = (
+        job
+        for _, _, job in islice(_each_child(view, open_spawns, start), _MOST_EXAMINED)
+        if (job_row := job_table.get(view, keys.pack_id(job)))
+        and _state_of(job_row, executions.get(job_row[rows.JOB_LAST_EXECUTION])) not in _STATE_OF_ENDED.values()
+    )
+    return list(islice(unfinished, most))
 
 
 def _each_child(view: View, spawns: list[Spawn], start: tuple[int, int]) -> Iterator[tuple[Spawn, int, int]]:

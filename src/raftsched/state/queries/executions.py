@@ -6,12 +6,13 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, NoResult
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.children import counts_of, parent_of, waiting_of
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import attempt_rows, shared_attempts
+from raftsched.store.executions import attempt_rows, families, shared_attempts
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
@@ -39,6 +40,9 @@ class ExecutionRecord:
     failure: FailureGroup | None
     change_ms: int
     step: StepName | None = None
+    parent: families.Family | None = None
+    children: families.Counts | None = None
+    waiting: families.Wait | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +146,9 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         failure=failure_of(view, execution, execution_row),
         change_ms=change_ms(execution_row),
         step=step_name(view, row.job),
+        parent=parent_of(view, row.job),
+        children=counts_of(view, execution),
+        waiting=waiting_of(view, execution, row),
     )
 
 

@@ -15,6 +15,7 @@ from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
+from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, predecessors, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
@@ -55,6 +56,8 @@ class JobRecord:
     step: StepName | None = None
     # When a COMPLETED job was paused, or 0. Such a pause affects only its overlap queue and its backfill.
     completed_paused_ms: int = 0
+    # The family in which the job is a child.
+    parent: families.Family | None = None
 
     @property
     def waits(self) -> bool:
@@ -181,6 +184,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         step=step_name(view, job) if workflow is not None else None,
         completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
+        parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )

@@ -115,7 +115,7 @@ def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -
 def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
     """Returns the ids of the jobs that the operation refers to, not counting jobs that it creates."""
     match operation:
-        case command_pb2.CancelExecution() | command_pb2.RetryNow(job=0):
+        case command_pb2.CancelExecution() | command_pb2.RetryNow(job=0) | command_pb2.SignalJob(job=0):
             return jobs_of_executions(context, [keys.pack_id(operation.execution)])
         case command_pb2.ReplayDeadLetters() | command_pb2.DiscardDeadLetters():
             check_column(operation.executions, "execution_ids")

@@ -30,6 +30,7 @@ from typing import NamedTuple
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import keys
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
 
@@ -275,6 +276,16 @@ def ranges_among(reader: Reads, jobs: Sequence[int]) -> Iterator[tuple[ChildRang
 def range_of(reader: Reads, job: int) -> ChildRange | None:
     """Returns the range that has this job; None if the job is no child."""
     return next((found for found, _ in ranges_among(reader, [job])), None)
+
+
+def ranges_beyond(reader: Reads, job: int, *, backwards: bool) -> Iterator[ChildRange]:
+    """Yields the ranges of all families in the order of job ids, from this job on."""
+    if backwards and (own := range_of(reader, job)):
+        yield own
+    for key, value in rows_beyond(reader.cursor(reader.tables.families), key_of(BY_CHILD, job), backwards=backwards):
+        if not key.startswith(BY_CHILD):
+            return
+        yield ChildRange(*_RANGE.unpack(value))
 
 
 def wait_key(family: Family) -> bytes:

@@ -32,15 +32,16 @@ METHODS = {
 RANKS = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMIN)
 # The minimum role for each call as the manual states it, by a pattern on the call's name. The first match applies.
 LEAST_ROLES = (
+    (r"SpawnChildren|CheckWait|CancelChildren", 3),
     (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
     ),
     (r"(Get|List|Preview|Compare|Watch|Explain|Who).*", 0),
-    (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel).*|CreateBackfill|CreateBulkAction", 1),
+    (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
-OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI"
+OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Children|CheckWait"
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
@@ -73,7 +74,7 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "namespace": namespace,
         "id": ids.get(kind),
         "job_id": ids.get("job"),
-        "execution_id": ids.get("execution") if name == "GetResult" else None,
+        "execution_id": ids.get("execution") if re.fullmatch(r"GetResult|.*Children|CheckWait", name) else None,
         "execution_ids": [ids.get("execution", 0)],
         "filter": {"namespace": namespace} if namespace else None,
         "job": {"id": ids.get("job"), "priority": 3} if name == "UpdateJob" else job,

@@ -14,6 +14,7 @@ from raftsched.api.http.problems import Place, invalid
 from raftsched.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import similar_keys
+from raftsched.v1 import execution_pb2
 
 # The services have lower limits on their lists, but see a request only after it is built. This bound keeps a small body
 # with a million empty objects from allocating a million messages first.
@@ -24,6 +25,12 @@ MAX_OBJECTS_IN_LIST = 100_000
 _ZERO_WARNINGS = {
     "raftsched.v1.RetryPolicy.max_attempts": "max_attempts: 0 means the default of 3 attempts; send 1 for no retries",
     "raftsched.v1.RetryPolicy.multiplier": "multiplier: 0 means the default of 2; send 1 for a constant delay",
+}
+# The default encoding of a signal's value, by the key that has the value.
+_SIGNAL_ENCODINGS = {
+    "value": execution_pb2.RESULT_ENCODING_JSON,
+    "value_text": execution_pb2.RESULT_ENCODING_TEXT,
+    "value_base64": execution_pb2.RESULT_ENCODING_BYTES,
 }
 
 
@@ -61,6 +68,8 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         message.content_type = message.content_type or derived
     elif message_type.name == "TriggerJobRequest" and (derived := _derived_content_type(message, document, place)):
         message.derived_content_type = derived
+    elif message_type.name == "SignalJobRequest" and not message.encoding:
+        message.encoding = next((one for key, one in _SIGNAL_ENCODINGS.items() if document.get(key) is not None), 0)
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:

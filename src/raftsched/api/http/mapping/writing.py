@@ -34,13 +34,13 @@ def document_of(message: Any) -> dict[str, Any]:
         value = get(message)
         if isinstance(value, bytes):
             document |= _forms(key, value, getattr(message, "content_type", ""))
+            if getattr(message, "encoding", None) in _RAW_ENCODINGS:
+                # Text that parses as JSON has the plain key too, where programs for earlier releases read it.
+                document |= _raw_forms(key, value)
         else:
             document[key] = value
     if isinstance(message, job_pb2.Job):
         document["type"] = JOB_TYPES[message.WhichOneof("schedule")]
-    elif isinstance(message, execution_pb2.GetResultResponse) and message.encoding in _RAW_ENCODINGS:
-        # Text that parses as JSON has the key `result` too, where programs for earlier releases read it.
-        document |= _raw_forms("result", message.result)
     return document
 
 

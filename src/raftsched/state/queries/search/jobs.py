@@ -1,13 +1,14 @@
 """Scans the jobs that match a filter, in order of id or of next run time."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
 
-from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
+from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
 from raftsched.store import keys, rows
 from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
@@ -21,7 +22,31 @@ _RETRIES = keys.MAX_ID
 def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first: bool = False) -> Iterator[Step[int]]:
     """Scans jobs by id, starting past `after_id`. For all jobs pass 0, or MAX_ID with `newest_first`."""
     matcher = JobMatcher(view, wanted)
-    for job_key, job_row in job_table.scan_beyond(view, keys.pack_id(after_id), backwards=newest_first):
+    if wanted.parent_job_id:
+        return _children(view, matcher, wanted.parent_job_id, after_id, newest_first)
+    return _matches(matcher, job_table.scan_beyond(view, keys.pack_id(after_id), backwards=newest_first), newest_first)
+
+
+def _children(view: View, matcher: JobMatcher, parent: int, after_id: int, newest_first: bool) -> Iterator[Step[int]]:
+    """Reads only the id ranges of the parent's children, which all lie above the parent's id."""
+    for found in families.ranges_beyond(view, max(after_id, parent), backwards=newest_first):
+        if found.jobs[-1] < parent:
+            return
+        if newest_first:
+            ids = range(found.first, min(after_id, found.jobs.stop))[::-1]
+        else:
+            ids = range(max(after_id + 1, found.first), found.jobs.stop)
+        matcher.cost += DECODE_COST
+        if families.get(view, found.family).job == parent:
+            stored = ((key, job_row) for key in map(keys.pack_id, ids) if (job_row := job_table.get(view, key)))
+            yield from _matches(matcher, stored, newest_first)
+            matcher.cost += len(ids)
+        if ids and matcher.cost >= STEP_COST:
+            yield Step(ids[-1], matcher.take_cost())
+
+
+def _matches(matcher: JobMatcher, stored: Iterable[tuple[bytes, bytes]], newest_first: bool) -> Iterator[Step[int]]:
+    for job_key, job_row in stored:
         if matcher.matches(job_key, job_row):
             job = keys.unpack_id(job_key)
             yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))

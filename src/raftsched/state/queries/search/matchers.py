@@ -8,6 +8,7 @@ from raftsched.state.queries.failures import error_of, failure_of
 from raftsched.state.queries.jobs import derived_state, get_profile, is_recurring, jobs_of_name, last_execution_row
 from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import View
+from raftsched.store.executions import families
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
@@ -48,6 +49,9 @@ class _Matcher:
         self._labels = dict(wanted.labels)
         self._packed_labels = [rows.pack_job_tail("", [pair]) for pair in self._labels.items()]
         self._needs_tail = bool(self._name_part or self._labels)
+        self._parent = wanted.parent_job_id
+        # A cached range of job ids that have one parent, and the id of that parent.
+        self._siblings, self._parent_of_siblings = range(0), 0
 
     def take_cost(self) -> int:
         cost, self.cost = self.cost, 0
@@ -61,6 +65,14 @@ class _Matcher:
             known = all(getattr(settings, field) == name for field, name in self._names.items())
             self._profiles[profile] = known
         return known
+
+    def _parent_matches(self, job_key: bytes) -> bool:
+        if (job := keys.unpack_id(job_key)) not in self._siblings:
+            self.cost += DECODE_COST
+            if (found := families.range_of(self._view, job)) is None:
+                return False
+            self._siblings, self._parent_of_siblings = found.jobs, families.get(self._view, found.family).job
+        return self._parent_of_siblings == self._parent
 
     def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
         """Whether the job's name and labels, which are at the end of its row, match the filter."""
@@ -100,6 +112,7 @@ class JobMatcher(_Matcher):
         return (
             (not self._needs_tail or self._tail_matches(job_key, job_row))
             and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
+            and (not self._parent or self._parent_matches(job_key))
             and (not self._only_recurring or self._recurs(job_key, job_row))
             and (not self._state or self._state_matches(job_row))
             and (not self._last_outcomes or self._outcome_matches(job_row))
@@ -181,6 +194,7 @@ class ExecutionMatcher(_Matcher):
             and not (self._wanted.unresolved and execution_index.is_resolved(execution_row))
             and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
+            and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_error or self._error_matches(execution, execution_row))
         )

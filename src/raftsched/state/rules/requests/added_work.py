@@ -1,12 +1,13 @@
 """Identifies the client commands that add data, which `api/core_gate.py` rejects while disks are nearly full.
 
 All other client commands finish, delete or modify existing work, and stay allowed. So do the commands of nodes and
-workers, and retries of commands that were already applied.
+workers except a spawn, and retries of commands that were already applied.
 """
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
+from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import bulk_pb2
@@ -23,6 +24,9 @@ def adds_work(command: command_pb2.Command) -> bool:
         return action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
     if command.HasField("ensure"):
         return command.ensure.HasField("create")
+    if command.HasField("spawn_children"):
+        # An empty last page makes jobs of the earlier pages.
+        return command.spawn_children.HasField("create") or command.spawn_children.offset > 0
     return command.WhichOneof("op") in _ADD
 
 
@@ -32,6 +36,9 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
         found = ExecutionReader(view)
         asked = id_columns.split_ids(command.replay_dead_letters.executions)
         return all(row and rows.number_at(row, rows.EXECUTION_REPLAYED_AS) for row in map(found.get, asked))
+    if command.HasField("spawn_children"):
+        family = families.of_execution(view, command.spawn_children.execution)
+        return bool(family and families.spawn_of_key(view, family.id, command.spawn_children.key))
     if command.HasField("create_jobs"):
         create = command.create_jobs
         key = keys.idempotency(create.key_namespace, create.key)

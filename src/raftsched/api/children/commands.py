@@ -1,0 +1,133 @@
+"""Validates the requests of ChildService, and converts them to commands. Every function raises InvalidField."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from raftsched.api.calls import validate
+from raftsched.api.jobs.creation import convert_request
+from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import child_pb2, execution_pb2, job_pb2
+
+# Labels with these prefixes concern one job: they name its schedule's owner, or give it metrics of its own.
+_NOT_INHERITED = ("raftsched.", "raftsched/", "crontab.")
+
+
+class ParentSettings(NamedTuple):
+    """What children inherit."""
+
+    namespace: str
+    tenant: str
+    labels: Mapping[str, str]
+
+
+def spawn_command(request: child_pb2.SpawnChildrenRequest) -> command_pb2.Command:
+    """Returns the command without its jobs, which `page_of` converts."""
+    _check_lease(request.execution_id, request.token)
+    validate.check_text(request.key, limits.SPAWN_KEY_MAX_LENGTH, "key")
+    if not request.upload:
+        raise InvalidField("0 or unset; uploads are numbered from 1", field="upload")
+    _check_at_most(len(request.jobs), limits.SPAWN_PAGE_MAX_JOBS, "jobs in a page", "jobs")
+    _check_at_most(sum(job.ByteSize() for job in request.jobs), limits.SPAWN_PAGE_MAX_BYTES, "bytes in a page", "jobs")
+    spawn = command_pb2.SpawnChildren(
+        execution=request.execution_id,
+        token=request.token,
+        key=request.key,
+        upload=request.upload,
+        offset=request.offset,
+        last=request.last,
+    )
+    return command_pb2.Command(spawn_children=spawn)
+
+
+def page_of(jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int) -> command_pb2.CreateJobs:
+    """Completes one or more children with their parent's settings, and converts them like any batch."""
+    batch = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="unused")
+    labels = {key: value for key, value in parent.labels.items() if not key.startswith(_NOT_INHERITED)}
+    inherited = parent._replace(labels=labels)
+    for number, job in enumerate(batch.jobs):
+        try:
+            _make_child(job, inherited)
+        except InvalidField as error:
+            error.field = f"jobs[{number}].{error.field}"
+            raise
+    create = convert_request(batch, now_ms, no_calendar, level=levels.LEVEL_4).create_jobs
+    # A repeated page is recognized by its spawn and offset, not by an idempotency key.
+    create.key_namespace, create.key, create.fingerprint = "", "", b""
+    return create
+
+
+def _make_child(job: job_pb2.Job, parent: ParentSettings) -> None:
+    if (kind := job.WhichOneof("schedule")) is None:
+        job.run_at.SetInParent()
+    elif kind not in ("run_at", "delay"):
+        raise InvalidField("does not apply to a child, which runs once: at run_at, after delay, or at once", field=kind)
+    if job.HasField("name"):
+        raise InvalidField("a child has no name; use labels to find it", field="name")
+    if job.namespace not in ("", parent.namespace):
+        raise InvalidField(f"a child lives in its parent's namespace, {parent.namespace}", field="namespace")
+    job.namespace = parent.namespace
+    if parent.tenant and not job.tenant:
+        job.tenant = parent.tenant
+    if parent.labels:
+        job.labels.update({**parent.labels, **job.labels})
+        _check_at_most(len(job.labels), limits.LABELS_MAX_COUNT, "own and inherited labels", "labels")
+
+
+def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
+    _check_lease(request.execution_id, request.token)
+    validate.check_text(request.signal, limits.SIGNAL_NAME_MAX_LENGTH, "signal")
+    if request.signal and (request.after_spawn or request.through_spawn or request.fail_fast):
+        raise InvalidField("excludes after_spawn, through_spawn and fail_fast, which concern children", field="signal")
+    if request.after_spawn > request.through_spawn:
+        raise InvalidField("must not be above through_spawn", field="after_spawn")
+    wait = command_pb2.CheckWait(
+        execution=request.execution_id,
+        token=request.token,
+        after_spawn=request.after_spawn,
+        through_spawn=request.through_spawn,
+        fail_fast=request.fail_fast,
+        signal=request.signal,
+        repeat=request.repeat,
+    )
+    if request.HasField("timeout"):
+        wait.timeout_ms = validate.duration_ms(request.timeout, "timeout", low_ms=0, high_ms=limits.WAIT_TIMEOUT_MAX_MS)
+    return command_pb2.Command(check_wait=wait)
+
+
+def cancel_command(request: child_pb2.CancelChildrenRequest) -> command_pb2.Command:
+    _check_lease(request.execution_id, request.token)
+    if not request.spawn:
+        raise InvalidField("0 or unset; spawns are numbered from 1", field="spawn")
+    cancel = command_pb2.CancelChildren(execution=request.execution_id, token=request.token, spawn=request.spawn)
+    return command_pb2.Command(cancel_children=cancel)
+
+
+def signal_command(request: child_pb2.SignalJobRequest) -> command_pb2.Command:
+    """Returns the command without its job, whose name may have to be resolved."""
+    if request.execution_id and (request.id or request.HasField("name")):
+        raise InvalidField("give either a job or an execution", field="execution_id")
+    if not request.signal:
+        raise InvalidField(f"empty; 1–{limits.SIGNAL_NAME_MAX_LENGTH} characters are allowed", field="signal")
+    validate.check_text(request.signal, limits.SIGNAL_NAME_MAX_LENGTH, "signal")
+    _check_at_most(len(request.value), limits.SIGNAL_MAX_BYTES, "bytes", "value")
+    if request.encoding not in execution_pb2.ResultEncoding.values():
+        raise InvalidField("must be BYTES, TEXT, JSON or JSON_BYTES", field="encoding")
+    signal = command_pb2.SignalJob(
+        execution=request.execution_id, signal=request.signal, value=request.value, encoding=request.encoding
+    )
+    return command_pb2.Command(signal_job=signal)
+
+
+def _check_lease(execution: int, token: int) -> None:
+    validate.check_id(execution, "execution_id")
+    validate.check_id(token, "token")
+
+
+def _check_at_most(count: int, limit: int, what: str, field: str) -> None:
+    if count > limit:
+        raise InvalidField(
+            f"{count:,} {what} are too many; at most {limit:,} are allowed", field=field, limit=str(limit)
+        )

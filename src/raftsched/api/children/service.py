@@ -1,0 +1,124 @@
+"""ChildService: lets a handler spawn child jobs, and wait for them or for a signal."""
+
+from collections.abc import Callable
+from functools import partial
+
+from raftsched.api.calls.abandonment import run_until_abandoned
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level
+from raftsched.api.calls.validate import check_id
+from raftsched.api.children import commands
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.creation import THREAD_FROM_JOBS
+from raftsched.api.jobs.messages import counts_message
+from raftsched.api.jobs.names import resolve_job
+from raftsched.api.search.paging import Listing, Paging
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField, LeaseOver
+from raftsched.state.queries.children import list_children
+from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.jobs import get_job
+from raftsched.state.results import Signalled, Spawned, WaitChecked
+from raftsched.store import id_columns
+from raftsched.store.environment import View
+from raftsched.v1 import child_pb2, child_pb2_grpc, execution_pb2, job_pb2
+
+
+class ChildService(child_pb2_grpc.ChildServiceServicer):
+    """The gRPC servicer for children, waits and signals. `wall_ms` is the clock that defines "now" in requests."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._wall_ms = wall_ms
+
+    async def SpawnChildren(
+        self, request: child_pb2.SpawnChildrenRequest, context: RpcContext
+    ) -> child_pb2.SpawnChildrenResponse:
+        command, jobs = commands.spawn_command(request), request.jobs
+        await require_level(levels.LEVEL_4, self._gate, context)
+        if jobs:
+            convert = partial(commands.page_of, jobs, await self._parent(request, context), self._wall_ms())
+            page = await run_until_abandoned(convert) if len(jobs) >= THREAD_FROM_JOBS else convert()
+            command.spawn_children.create.CopyFrom(page)
+        spawned = await self._gate.submit(command, context, ops=max(1, len(jobs)))
+        assert isinstance(spawned, Spawned)
+        return child_pb2.SpawnChildrenResponse(
+            spawn=spawned.spawn, count=spawned.count, index=self._gate.response_index
+        )
+
+    async def _parent(self, request: child_pb2.SpawnChildrenRequest, context: RpcContext) -> commands.ParentSettings:
+        """Reads the parent from a state that is at least as new as its lease. Raises LeaseOver."""
+
+        def read(view: View) -> commands.ParentSettings | None:
+            record = get_execution(view, request.execution_id)
+            if record is None or record.row.token != request.token or not (job := get_job(view, record.row.job)):
+                return None
+            return commands.ParentSettings(record.profile.namespace, record.profile.tenant, job.row.labels)
+
+        with self._gate.core.store.read() as view:
+            parent = read(view)
+        parent = parent or await self._gate.read(read, job_pb2.ReadOptions(linearizable=True), context)
+        if parent is None:
+            raise LeaseOver(execution_id=str(request.execution_id))
+        return parent
+
+    async def CheckWait(self, request: child_pb2.CheckWaitRequest, context: RpcContext) -> child_pb2.CheckWaitResponse:
+        command = commands.wait_command(request)
+        await require_level(levels.LEVEL_4, self._gate, context)
+        checked = await self._gate.submit(command, context)
+        assert isinstance(checked, WaitChecked)
+        return child_pb2.CheckWaitResponse(
+            outcome=child_pb2.WaitOutcome.Name(checked.outcome),
+            children=counts_message(checked.children),
+            value=checked.value,
+            encoding=execution_pb2.ResultEncoding.Name(checked.encoding),
+            index=self._gate.response_index,
+        )
+
+    async def CancelChildren(
+        self, request: child_pb2.CancelChildrenRequest, context: RpcContext
+    ) -> child_pb2.CancelChildrenResponse:
+        command = commands.cancel_command(request)
+        await require_level(levels.LEVEL_4, self._gate, context)
+        await self._gate.submit(command, context)
+        return child_pb2.CancelChildrenResponse(index=self._gate.response_index)
+
+    async def ListChildren(
+        self, request: child_pb2.ListChildrenRequest, context: RpcContext
+    ) -> child_pb2.ListChildrenResponse:
+        check_id(request.execution_id, "execution_id")
+        scope = id_columns.pack_ids((request.execution_id, request.spawn, request.failed_only))
+        paging = Paging(request, Listing.CHILDREN, scope)
+        start = paging.pair or (0, 0)
+        if max(start) > limits.CHILDREN_MAX:
+            raise InvalidField("The page token does not come from an earlier response.", field="page_token")
+        await require_level(levels.LEVEL_4, self._gate, context)
+
+        def read(view: View) -> child_pb2.ListChildrenResponse:
+            page = list_children(
+                view,
+                request.execution_id,
+                spawn=request.spawn,
+                failed_only=request.failed_only,
+                with_results=request.with_results,
+                start=start,
+                limit=paging.limit,
+            )
+            return child_pb2.ListChildrenResponse(
+                children=page.children,
+                next_page_token=paging.token(page.next_start),
+                counts=counts_message(page.counts),
+                index=view.state().applied_index,
+            )
+
+        return await self._gate.read(read, request.read, context)
+
+    async def SignalJob(self, request: child_pb2.SignalJobRequest, context: RpcContext) -> child_pb2.SignalJobResponse:
+        command = commands.signal_command(request)
+        await require_level(levels.LEVEL_4, self._gate, context)
+        if not request.execution_id:
+            await resolve_job(self._gate, request, "id", context)
+            command.signal_job.job = request.id
+        sent = await self._gate.submit(command, context)
+        assert isinstance(sent, Signalled)
+        return child_pb2.SignalJobResponse(job_id=sent.job, existed=sent.existed, index=self._gate.response_index)
