@@ -134,6 +134,12 @@ class IdempotencyConflict(RaftschedError):
     default_reason = "IDEMPOTENCY_CONFLICT"
 
 
+class SignalConflict(RaftschedError):
+    """That signal was sent before with a different value."""
+
+    default_reason = "SIGNAL_CONFLICT"
+
+
 class JobRunning(RaftschedError):
     """An execution of the job is running; it cannot be cancelled now."""
 
@@ -411,6 +417,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         UnknownName,
         NameTaken,
         IdempotencyConflict,
+        SignalConflict,
         JobRunning,
         JobFinished,
         ExecutionFinished,

@@ -104,6 +104,9 @@ class Family:
                 request.repeat = self._waits[identity]
                 if limit is not None:
                     set_duration(request.timeout, limit, "timeout")
+            if not signal and self._after_spawn == self._through_spawn:
+                # Nothing is left to wait for. The cluster would read two zeros as all spawns, including later ones.
+                return None
             response: child_pb2.CheckWaitResponse = await call_child_service(calls, request)
             self._waits[identity] += 1
             counts = response.children

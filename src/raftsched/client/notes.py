@@ -1,4 +1,4 @@
-"""Buffers an attempt's *notes*, that is, its captured output, its progress and its wait, until the worker sends them."""
+"""Buffers an attempt's *notes*, that is, its captured output, progress and wait, until the worker sends them."""
 
 import math
 
