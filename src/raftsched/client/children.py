@@ -12,6 +12,7 @@ from raftsched.client.errors import ChildFailed, NoResult, RaftschedError, is_re
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks
+from raftsched.client.notes import Notes
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2, job_pb2
 
@@ -25,8 +26,9 @@ _decode_untyped = decoder_of(object)
 class Children(Generic[R_co]):
     """The children of one spawn. `len` gives their number. An async handler uses the methods that end in `_async`."""
 
-    def __init__(self, calls: Calls, *, execution_id: int, token: int, spawn: int, count: int) -> None:
+    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, spawn: int, count: int) -> None:
         self._calls = calls
+        self._notes = notes
         self._blocking = BlockingCalls(calls)
         self._execution_id = execution_id
         self._token = token
@@ -92,6 +94,8 @@ class Children(Generic[R_co]):
         return FailedChildren(self, (await self._page(calls, page_size=1)).counts.failed)
 
     async def _cancel(self, calls: Calls) -> None:
+        # A `finally` block around a wait would otherwise cancel the children that the wait is for.
+        self._notes.raise_if_suspended()
         request = child_pb2.CancelChildrenRequest(execution_id=self._execution_id, token=self._token, spawn=self._spawn)
         await call_child_service(calls, request)
 

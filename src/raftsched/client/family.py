@@ -90,7 +90,7 @@ class Family:
                     offset += len(page.jobs)
             with self._lock:
                 self._through_spawn = max(self._through_spawn, response.spawn)
-        return Children(self._calls, **self._lease, spawn=response.spawn, count=response.count)
+        return Children(self._calls, self._notes, **self._lease, spawn=response.spawn, count=response.count)
 
     async def wait(self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signal: str | None) -> Any:
         with self._operation("wait"):
