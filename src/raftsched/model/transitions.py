@@ -49,6 +49,8 @@ class Event(IntEnum):
     # The lease is revoked permanently: the job's overlap policy replaces the execution with the next occurrence, or the
     # execution is cancelled by force.
     REVOKE = auto()
+    # The last child has ended after the parent's handler returned. SUCCEED or FAIL follows at once.
+    CHILDREN_ENDED = auto()
 
 
 EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
@@ -66,6 +68,7 @@ EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
     (ExecutionState.RUNNING, Event.REVOKE): ExecutionState.CANCELLED,
     (ExecutionState.FAILED, Event.RETRY_DUE): ExecutionState.PENDING,
     (ExecutionState.SNOOZED, Event.RETRY_DUE): ExecutionState.PENDING,
+    (ExecutionState.SNOOZED, Event.CHILDREN_ENDED): ExecutionState.RUNNING,
     (ExecutionState.SNOOZED, Event.CANCEL): ExecutionState.CANCELLED,
     (ExecutionState.PENDING, Event.DEAD_LETTER): ExecutionState.DEAD_LETTER,
     (ExecutionState.FAILED, Event.DEAD_LETTER): ExecutionState.DEAD_LETTER,

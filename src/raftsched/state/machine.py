@@ -37,6 +37,7 @@ from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules import audit
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
+from raftsched.state.rules.children import progress
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
@@ -44,6 +45,7 @@ from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
@@ -156,8 +158,10 @@ class Machine:
             # leases to the same session.
             context.token = index << TOKEN_POSITION_BITS | position
             self._apply_command(command, effects)
+        if families.has_work(context.writer):
+            self._advance(progress.advance, "the table of families")
         if not context.graph.is_empty:
-            self._advance_dependency_queue()
+            self._advance(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
         if context.queues.outcomes:
             queue_history.count_outcomes(context)
         if context.feed.changes:
@@ -245,18 +249,15 @@ class Machine:
         if context.is_own:
             effects.results.append((command.request, result))
 
-    def _advance_dependency_queue(self) -> None:
+    def _advance(self, step: Callable[[ApplyContext], None], subject: str) -> None:
+        """Does one entry's share of deferred work."""
         try:
-            work_queue.advance(self._context, _DEPENDENCY_WORK_HANDLERS)
+            step(self._context)
             self._context.flush()
         except CORRUPTION_ERRORS as error:
-            raise StoreCorrupt(
-                f"{self._store.path / 'data.mdb'} is corrupt: {error} in the dependency graph"
-            ) from error
+            raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in {subject}") from error
         except _UNREADABLE as error:
-            raise ImpossibleState(
-                f"the dependency graph has an unreadable row in {self._store.path}: {error!r}"
-            ) from error
+            raise ImpossibleState(f"{subject} has an unreadable row in {self._store.path}: {error!r}") from error
 
     def commit(self) -> None:
         """Writes everything applied since the last commit to disk, with its index and digest, in one transaction.

@@ -16,7 +16,8 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import completions, lease_blocks, reports, run_times
+from raftsched.state.rules.children import returning
+from raftsched.state.rules.executions import lease_blocks, reports, run_times
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED, is_in
@@ -40,7 +41,10 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     check_ack(context, command)
     blocks = command.blocks[:]
     leased, positions, stale = reports.match(
-        context, blocks, SUCCEED, lambda found: is_in(found, [ExecutionState.SUCCEEDED])
+        context,
+        blocks,
+        SUCCEED,
+        lambda found: is_in(found, [ExecutionState.SUCCEEDED]) | returning.are_held(context, found),
     )
     if leased:
         started_ms, ended_ms = run_times.bounded_each(
@@ -49,12 +53,11 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
             arrays.unpack(b"".join([block.started_ms for block in blocks]))[positions],
             arrays.unpack(b"".join([block.ended_ms for block in blocks]))[positions],
         )
-        succeeded = leased.changed(status=ExecutionState.SUCCEEDED, started_ms=started_ms, ended_ms=ended_ms)
+        returned = leased.changed(started_ms=started_ms, ended_ms=ended_ms)
         results = _stored_results(blocks)
-        context.executions.write(succeeded, results and id_columns.picked(results, positions.tolist()))
+        results = results and id_columns.picked(results, positions.tolist())
         lease_blocks.end(context, leased)
-        event_counters.succeeded(context, succeeded)
-        completions.ended(context, succeeded, ExecutionState.SUCCEEDED)
+        returning.succeed_or_suspend(context, returned, results)
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 

@@ -30,6 +30,7 @@ from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2
 
@@ -76,6 +77,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         or context.catalog.moves_lanes
         or readiness.is_migrating(context)
         or not context.graph.is_empty
+        or families.has_work(context.writer)
     ):
         times.append(context.now_ms)
     return min(times, default=None)

@@ -17,6 +17,7 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
+from raftsched.state.rules.children import waiting
 from raftsched.state.rules.executions import (
     batch_failures,
     failures,
@@ -90,7 +91,7 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
     for at in is_snooze.nonzero()[0].tolist():
         kind, error = report.kinds[positions[at]], report.errors[positions[at]].decode()
         snooze = replace(kind, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
-        failures.snooze(context, keys.pack_id(leased.ids.item(at)), leased.row(at), snooze)
+        waiting.snooze(context, leased.ids.item(at), leased.row(at), snooze)
     if failed := positions[~is_snooze].tolist():
         ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(~is_snooze)
         batch_failures.fail(

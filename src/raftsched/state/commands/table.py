@@ -69,6 +69,7 @@ from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
+from raftsched.state.rules.children import progress, signals, spawning, waiting
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
@@ -156,6 +157,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_4: {
         "fire": apply_fire,
         "intern_profiles": apply_intern_profiles,
+        "spawn_children": spawning.apply_spawn_children,
+        "check_wait": waiting.apply_check_wait,
+        "signal_job": signals.apply_signal_job,
         "restrict_session": apply_restrict_session,
         "lease": apply_lease,
         "release": apply_release,
@@ -168,6 +172,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
+    progress.on_executions_ended,
     pause_on_failures,
     work_queue.on_executions_ended,
     overlap.on_executions_ended,
@@ -180,6 +185,7 @@ TIMESTAMPED = frozenset(
     {
         "create_jobs",
         "create_each",
+        "spawn_children",
         "update_job",
         "ensure",
         "reschedule_job",

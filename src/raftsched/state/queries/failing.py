@@ -11,13 +11,13 @@ from typing import NamedTuple
 
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import is_recurring
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.steps import Found, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # `failing_jobs` runs three searches: for dead letters, for executions that wait for a retry, and for retries that are

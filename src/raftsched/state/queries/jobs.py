@@ -19,7 +19,7 @@ from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, predecessors, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Wait
+from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.meta import sweep_rows
@@ -123,14 +123,6 @@ def derived_state(view: View, job_row: bytes) -> int:
         raise StoreCorrupt(f"execution {keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])} of a job is missing")
     status = ExecutionState(execution_row[rows.EXECUTION_STATUS])
     return _STATE_OF_FIRED.get(status, job_pb2.JOB_STATE_ACTIVE)
-
-
-def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the job has a cron or interval schedule, or is downstream of a job that has one."""
-    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        return True
-    wait = view.get(view.tables.waits, job_key)
-    return wait is not None and bool(wait[WAIT_RECURRING])
 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:

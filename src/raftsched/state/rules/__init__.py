@@ -5,6 +5,7 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `audit`: the audit trail.
 * `alerts`: raising and resolving alerts.
 * `requests`: idempotency keys and request ids.
+* `children`: spawning child jobs, and waiting for them or for signals.
 * `creation`: validating and writing new jobs.
 * `retention`: deleting executions and jobs.
 * `replacement`: replacing and pruning jobs and workflows.

@@ -13,6 +13,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from itertools import starmap
 
+from raftsched.store import rows
+from raftsched.store.environment import Reader
+
 # The values of the row `keys.edges_of(upstream)`: whether the upstream runs once or recurs.
 EDGES_ONCE = b"\x00"
 EDGES_RECURRING = b"\x01"
@@ -274,3 +277,11 @@ class Work:
     def pack_in_progress(self) -> bytes:
         """Like `pack`, but includes `seen_ms` if it is set. The item must be alone in its row."""
         return self.pack() + self.seen_ms.to_bytes(8) if self.seen_ms else self.pack()
+
+
+def is_recurring(reader: Reader, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the job has a cron or interval schedule, or is downstream of a job that has one."""
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        return True
+    wait = reader.get(reader.tables.waits, job_key)
+    return wait is not None and bool(wait[WAIT_RECURRING])

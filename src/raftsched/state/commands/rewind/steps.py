@@ -15,6 +15,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.retention import reindexing
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import rewind_rows
 
@@ -47,6 +48,7 @@ _PHASES = (
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
     _Phase("deadlines", timers.repair_background_step, bytes((keys.CANCELLATION,)), levels.LEVEL_4),
+    _Phase("families", timers.repair_wait, families.WAIT, levels.LEVEL_4),
 )
 
 

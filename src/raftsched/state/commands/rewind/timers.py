@@ -12,7 +12,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.state.scheduler.limits import slot_of_row
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.due import spans
-from raftsched.store.executions import dedup_rows
+from raftsched.store.executions import dedup_rows, families
 from raftsched.store.executions.dedup_rows import DedupRow
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.queues.limit_rows import LimitRow
@@ -88,6 +88,7 @@ def _move_retry(context: ApplyContext, key: bytes) -> bool:
         return False
     # An attempt that was leased before the rewind may have failed after it. Its retry time is then already correct.
     is_correct = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
+    is_correct |= execution.changed_ms == families.NEVER_MS
     retry_ms = execution.changed_ms if is_correct else max(context.now_ms, execution.changed_ms - excess_ms)
     context.due.remove(key)
     context.due.put(keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
@@ -95,6 +96,15 @@ def _move_retry(context: ApplyContext, key: bytes) -> bool:
         execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms), same_state=True
     )
     return True
+
+
+def repair_wait(context: ApplyContext, key: bytes, value: bytes) -> None:
+    """Moves back the deadline of a wait for children or for a signal."""
+    wait = families.Wait.unpack(value)
+    if wait.deadline_ms != families.NEVER_MS and (excess_ms := context.rewind.excess_ms(wait.began_ms, context.now_ms)):
+        wait = wait._replace(began_ms=_back(wait.began_ms, excess_ms), deadline_ms=_back(wait.deadline_ms, excess_ms))
+        context.writer.put(context.tables.families, key, wait.pack())
+        families.settle_later(context.writer, keys.unpack_id(key[-keys.ID_BYTES :]))
 
 
 def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:

@@ -4,9 +4,12 @@ Every transition to SUCCEEDED, DEAD_LETTER or CANCELLED calls this module. The l
 `commands/table.py`; they notify downstream jobs, advance overlap queues and count metrics, among other things.
 """
 
+from collections.abc import Sequence
+
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.metrics import event_counters
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store.executions.batch import ExecutionBatch
 
@@ -21,6 +24,14 @@ def ended(context: ApplyContext, batch: ExecutionBatch, status: ExecutionState, 
         context.queues.count_block(Flow.SUCCEEDED, executions.traits)
     for listener in context.completion_listeners:
         listener(context, executions, status)
+
+
+def succeed(context: ApplyContext, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
+    """Writes the executions as SUCCEEDED, with their stored results if there are any, and notifies the listeners."""
+    succeeded = batch.changed(status=ExecutionState.SUCCEEDED)
+    context.executions.write(succeeded, results)
+    event_counters.succeeded(context, succeeded)
+    ended(context, succeeded, ExecutionState.SUCCEEDED)
 
 
 def one_ended(

@@ -79,7 +79,7 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
         error = too_late_error(profile, failure.error) if is_late else failure.error
         _make_dead_letter(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
         return
-    _schedule_retry(
+    schedule_retry(
         context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error
     )
 
@@ -138,7 +138,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
             too_late_error(profile, _error_of(execution_row)),
         )
         return
-    _schedule_retry(
+    schedule_retry(
         context,
         execution_key,
         execution_row,
@@ -289,7 +289,7 @@ def too_late_error(profile: Profile, error: str) -> str:
     return text.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
 
 
-def _schedule_retry(
+def schedule_retry(
     context: ApplyContext,
     execution_key: bytes,
     execution_row: bytes,

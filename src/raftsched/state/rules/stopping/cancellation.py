@@ -19,6 +19,7 @@ from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import catch_up, outages, overlap, predecessor_runs, skipped
 from raftsched.store import keys, rows
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
@@ -77,6 +78,8 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     job_table.put(context.writer, job_key, value)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
     context.state.jobs_cancelled += 1
+    if not job.last_execution and (siblings := families.range_of(context.writer, number)):
+        families.add_counts(context.writer, siblings, failed=1)
     expiry.wake(context, number)
     if newest == keys.NO_EXECUTION and context.level >= levels.LEVEL_4:
         expiry.check_job_at_age(context, job_key, job_row, context.now_ms)

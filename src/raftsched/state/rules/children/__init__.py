@@ -1,0 +1,27 @@
+"""Executions that spawn child jobs, and wait for them or for a signal. From level 4 on.
+
+A *family* is the record of one parent execution: its spawns with their counts, its current wait, and the waits that
+have timed out. A replay takes the family over. store/executions/families.py has the rows.
+
+    spawn:   uploading --last page--> sealed --a page at a time--> created
+                 '--a newer upload of its key, or the parent's end--> discarded
+
+    parent:  PENDING --> LEASED, RUNNING --CheckWait, then a snooze--> SNOOZED, waiting
+                ^              |                                            |
+                '--------------|------- the wait is over, or times out -----'
+                               '--returns too early--> SNOOZED, returned --> SUCCEEDED or DEAD_LETTER
+
+A parent returns too early if a child is unfinished, or has failed without any wait having shown that to the handler.
+
+Invariants:
+
+* A key has at most one sealed spawn, whose children all come from one upload. They count as unfinished from the seal
+  on, and each is created exactly once.
+* A child has at most one unfinished execution. It is counted when that ends, or when it is cancelled before it fires.
+* An execution is *suspended* if it is SNOOZED, and its family's wait has the token of its last lease. Like any SNOOZED
+  execution it has an entry in the due index, at the wait's deadline, so timeouts and cancels need no rule of their own.
+* No wake-up is lost: if the wait of a suspended execution is over, its family is in the queue TO_SETTLE.
+* Commands and listeners only add to that queue. Parents wake or end after the entry's last command, so no rule finds
+  an execution changed that it has just read.
+* A parent that has ended has no wait and no upload. Its children are still counted.
+"""

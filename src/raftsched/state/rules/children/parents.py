@@ -1,0 +1,48 @@
+"""Finds the family of an execution, or begins one."""
+
+from raftsched.model.errors import LeaseOver
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.cursors import ids_with_rows
+from raftsched.store.executions import families
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.families import Family
+
+
+def leased_row(context: ApplyContext, execution: int, token: int) -> bytes:
+    """Returns the execution's row. Raises LeaseOver unless it is leased under this token."""
+    execution_row = context.executions.get(keys.pack_id(execution))
+    if (
+        execution_row is None
+        or execution_row[rows.EXECUTION_STATUS] not in (ExecutionState.LEASED, ExecutionState.RUNNING)
+        or execution_row[rows.EXECUTION_TOKEN] != keys.pack_id(token)
+    ):
+        raise LeaseOver(execution_id=str(execution))
+    return execution_row
+
+
+def family_for(context: ApplyContext, execution: int, execution_row: bytes) -> Family:
+    """Returns the execution's family. A new one is not stored before `keep`, so the command can still be refused."""
+    if family := families.of_execution(context.writer, execution):
+        return family
+    job = keys.unpack_id(execution_row[rows.EXECUTION_JOB])
+    siblings = families.range_of(context.writer, job)
+    return Family(execution, job, execution, families.get(context.writer, siblings.family).depth + 1 if siblings else 0)
+
+
+def keep(context: ApplyContext, family: Family) -> None:
+    """Stores the family if it is new."""
+    writer, table = context.writer, context.tables.families
+    if families.find(writer, family.id) is None:
+        families.put(writer, family)
+        writer.put(table, families.key_of(families.BY_EXECUTION, family.execution), keys.pack_id(family.id))
+        writer.put(table, families.key_of(families.BY_JOB, family.job, family.id), b"")
+
+
+def among(context: ApplyContext, batch: ExecutionBatch) -> list[Family]:
+    """Returns the families of those executions that have one."""
+    if not context.writer.has_rows(context.tables.families):
+        return []
+    found = ids_with_rows(context.writer.cursor(context.tables.families), families.BY_EXECUTION, batch.ids.tolist())
+    return [family for execution in found if (family := families.of_execution(context.writer, execution))]

@@ -1,0 +1,39 @@
+"""Counts the children that end, and does a bounded part of the families' deferred work after each log entry."""
+
+import numpy as np
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.children import parents, spawning, waiting
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import keys
+from raftsched.store.executions import families
+
+# The step of each queue. It gets the last id of an item's key and the item's value, and may queue the item again.
+_STEPS = {
+    families.TO_SETTLE: waiting.settle,
+    families.TO_CREATE: spawning.create_page,
+    families.TO_DISCARD: spawning.discard_page,
+}
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+    writer = context.writer
+    if not writer.has_rows(context.tables.families):
+        return
+    for children, count in list(families.ranges_among(writer, np.sort(ended.batch["job"]).tolist())):
+        succeeded = count if status == ExecutionState.SUCCEEDED else 0
+        families.add_counts(writer, children, succeeded=succeeded, failed=count - succeeded)
+    for family in parents.among(context, ended.batch):
+        writer.delete(context.tables.families, families.wait_key(family))
+        spawning.discard_uploads(context, family)
+
+
+def advance(context: ApplyContext) -> None:
+    for queue, step in _STEPS.items():
+        budget = Budget(context.writer)
+        while not budget.is_spent and (item := next(families.scan(context.writer, queue), None)):
+            key, value = item
+            context.writer.delete(context.tables.families, key)
+            step(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)

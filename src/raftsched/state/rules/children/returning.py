@@ -1,0 +1,71 @@
+"""Keeps the result of a parent that returns too early, and ends the parent once its last child has ended."""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from raftsched.model.retry import CHILD_FAILED_CLASS
+from raftsched.model.transitions import Event, ExecutionState, next_state
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.children import parents
+from raftsched.state.rules.executions import batch_failures, completions, failures
+from raftsched.state.rules.executions.transitions import SNOOZE, status
+from raftsched.store import keys, rows
+from raftsched.store.arrays import Mask
+from raftsched.store.executions import families
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
+
+
+def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results: list[bytes]) -> None:
+    """Lets executions succeed whose handlers have returned, except for the parents that return too early.
+
+    `returned` is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
+    """
+    if early := [family for family in parents.among(context, returned) if _is_too_early(context, family)]:
+        positions = returned.ids.searchsorted([family.execution for family in early])
+        for family, at in zip(early, positions.tolist(), strict=True):
+            _suspend(context, family, returned.row(at), results[at] if results else b"")
+        others = np.delete(np.arange(len(returned)), positions)
+        returned, results = returned.take(others), results and [results[at] for at in others.tolist()]
+    if returned:
+        completions.succeed(context, returned, results)
+
+
+def _is_too_early(context: ApplyContext, family: Family) -> bool:
+    spawns = families.spawns(context.writer, family.id)
+    return family.replaying or any(spawn.unfinished for spawn in spawns) or _has_unshown_failure(spawns)
+
+
+def _suspend(context: ApplyContext, family: Family, execution_row: bytes, result: bytes) -> None:
+    row, execution_key = rows.ExecutionRow.unpack(execution_row), keys.pack_id(family.execution)
+    wait = Wait(row.token, context.now_ms, returned=True, result=result)
+    context.writer.put(context.tables.families, families.wait_key(family), wait.pack())
+    failures.schedule_retry(context, execution_key, execution_row, SNOOZE[row.status], NEVER_MS, 0, row.error)
+    families.settle_later(context.writer, family.id)
+
+
+def are_held(context: ApplyContext, batch: ExecutionBatch) -> Mask:
+    """Returns whether each execution has returned, and is waiting for its children."""
+    found = parents.among(context, batch)
+    held = [one.execution for one in found if (wait := families.wait_of(context.writer, one)) and wait.returned]
+    return np.isin(batch.ids, held)
+
+
+def end(context: ApplyContext, execution_key: bytes, execution_row: bytes, result: bytes, spawns: list[Spawn]) -> None:
+    """Ends a parent that has returned, and whose children have all ended. It has left the due index."""
+    # The last attempt resumes without a worker, only to end by the usual rules.
+    resumed = next_state(ExecutionState(execution_row[rows.EXECUTION_STATUS]), Event.CHILDREN_ENDED)
+    execution_row = rows.changed_execution(execution_row, status=status(resumed), changed_ms=0)
+    ended = ExecutionBatch.of_rows([execution_key], [execution_row]).changed(ended_ms=context.now_ms)
+    if _has_unshown_failure(spawns):
+        counts = Counts.of(spawn for spawn in spawns if not spawn.cancelled)
+        error = f"{counts.failed:,} of {counts.total:,} children failed"
+        failure = failures.Failure(0, context.now_ms, error, permanent=True, classes=(CHILD_FAILED_CLASS,))
+        batch_failures.fail(context, ended, [error.encode()], [failure])
+    else:
+        completions.succeed(context, ended, [result] if result else [])
+
+
+def _has_unshown_failure(spawns: Sequence[Spawn]) -> bool:
+    return any(spawn.shown < spawn.failed and not spawn.cancelled for spawn in spawns)

@@ -1,0 +1,157 @@
+"""Stages the pages of a spawn, seals it with the last page, and then turns the pages into jobs."""
+
+from dataclasses import replace
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField, JobStateForbids
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Spawned
+from raftsched.state.rules.children import parents
+from raftsched.state.rules.creation.checks import check_jobs, check_profiles
+from raftsched.state.rules.creation.columns import JobColumns, columns, packed_columns
+from raftsched.state.rules.creation.new_jobs import intern_profiles, write_jobs
+from raftsched.store import keys, rows
+from raftsched.store.executions import families
+from raftsched.store.executions.families import ChildRange, Family, Spawn, Upload
+from raftsched.store.writer import has_at_least
+
+# The cost of a page in rows of the budget: a fixed part, and one row for this many bytes.
+_PAGE_ROWS = 10
+_BYTES_PER_ROW = 1_024
+
+
+def apply_spawn_children(context: ApplyContext, command: command_pb2.SpawnChildren) -> Spawned:
+    """Takes one page of an upload. Raises LeaseOver, InvalidField or JobStateForbids."""
+    writer, table = context.writer, context.tables.families
+    execution_row = parents.leased_row(context, command.execution, command.token)
+    family = parents.family_for(context, command.execution, execution_row)
+    if spawn := families.spawn_of_key(writer, family.id, command.key):
+        return Spawned(spawn.number, spawn.total)
+    if family.cancelled or execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        raise JobStateForbids("The execution is being cancelled, so it cannot spawn children.")
+    size = _check_page(context, command.create, execution_row)
+    upload_key = families.own_key(family.id, families.UPLOAD) + families.hashed(command.key)
+    stored = Upload.unpack(value) if (value := writer.get(table, upload_key)) else None
+    upload = _upload_of(context, command, stored)
+    _check_limits(context, family, command.key, command.offset + size, is_new=stored is None)
+    if not command.last and command.offset + size <= upload.size:
+        # The page is empty, or has arrived before.
+        return Spawned()
+    if command.offset != upload.size:
+        raise InvalidField(f"must be {upload.size:,}, the number of jobs in the upload so far", field="offset")
+
+    parents.keep(context, family)
+    if stored and stored.id != upload.id:
+        _discard(context, upload_key, stored)
+    if size:
+        page = command_pb2.Command(create_jobs=command.create, trace=context.trace)
+        page_key = families.key_of(families.PAGE, upload.id) + keys.pack_small_id(upload.size)
+        writer.put(table, page_key, keys.pack_id(context.now_ms) + page.SerializeToString(deterministic=True))
+    upload = upload._replace(size=upload.size + size)
+    if not command.last:
+        writer.put(table, upload_key, upload.pack())
+        return Spawned()
+    writer.delete(table, upload_key)
+    return _seal(context, family, command.key, upload)
+
+
+def _upload_of(context: ApplyContext, command: command_pb2.SpawnChildren, stored: Upload | None) -> Upload:
+    if stored is None or (stored.token, stored.number) < (command.token, command.upload):
+        return Upload(context.token, command.token, command.upload)
+    if stored.number != command.upload:
+        raise InvalidField(f"was replaced by upload {stored.number} of the same key", field="upload")
+    return stored
+
+
+def _columns(create: command_pb2.CreateJobs) -> JobColumns:
+    return columns(create) if create.jobs else packed_columns(create)
+
+
+def _check_page(context: ApplyContext, create: command_pb2.CreateJobs, parent_row: bytes) -> int:
+    """Returns the number of jobs. Raises InvalidField unless they can be created at any later time."""
+    jobs = _columns(create)
+    if not jobs.profiles:
+        return 0
+    if len(jobs.profiles) > limits.SPAWN_PAGE_MAX_JOBS:
+        raise InvalidField(f"a page takes at most {limits.SPAWN_PAGE_MAX_JOBS:,} jobs", field="jobs")
+    profiles = check_profiles(create)
+    if create.schedules or any(jobs.names) or any(profile.dependency_rule for profile in profiles):
+        raise InvalidField("a child cannot have a name, a recurring schedule or dependencies", field="jobs")
+    namespace = context.catalog.profile(parent_row[rows.EXECUTION_PROFILE]).message.namespace
+    if any(profile.namespace != namespace for profile in profiles):
+        raise InvalidField(f"a child must be in its parent's namespace, {namespace!r}", field="jobs")
+    check_jobs(context, jobs, create, profiles)
+    return len(jobs.profiles)
+
+
+def _check_limits(context: ApplyContext, family: Family, key: str, size: int, *, is_new: bool) -> None:
+    for field, count, limit, problem in (
+        ("key", len(key), limits.SPAWN_KEY_MAX_LENGTH, "must be at most {:,} characters"),
+        ("key", family.spawns + 1, limits.SPAWNS_MAX, "an execution can spawn at most {:,} times"),
+        ("jobs", family.children + size, limits.CHILDREN_MAX, "an execution can have at most {:,} children"),
+        ("jobs", family.depth + bool(size), limits.CHILD_DEPTH_MAX, "children can be nested at most {:,} deep"),
+    ):
+        if count > limit:
+            raise InvalidField(problem.format(limit), field=field, limit=str(limit))
+    uploads = families.own_key(family.id, families.UPLOAD)
+    if is_new and has_at_least(context.writer, context.tables.families, uploads, limits.SPAWNS_MAX):
+        raise InvalidField(f"an execution can have at most {limits.SPAWNS_MAX:,} incomplete uploads", field="key")
+
+
+def _seal(context: ApplyContext, family: Family, key: str, upload: Upload) -> Spawned:
+    writer, table, number = context.writer, context.tables.families, family.spawns + 1
+    families.put(writer, family._replace(spawns=number, children=family.children + upload.size))
+    families.put_spawn(writer, Spawn(family.id, number, upload.size, key=key))
+    by_key = families.own_key(family.id, families.SPAWN_KEY) + families.hashed(key)
+    writer.put(table, by_key, keys.pack_small_id(number))
+    if upload.size:
+        item = families.key_of(families.TO_CREATE, context.index, upload.id)
+        writer.put(table, item, keys.pack_id(family.id) + keys.pack_id(number))
+    return Spawned(number, upload.size)
+
+
+def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
+    """Creates the jobs of a sealed spawn's next page. The spawn then queues again, behind those that are waiting."""
+    spawn = families.get_spawn(context.writer, *keys.unpack_pair(item))
+    value = _take_page(context, upload)
+    page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
+    jobs = _columns(page.create_jobs)
+    if excess_ms := context.rewind.excess_ms(keys.unpack_id(value[: keys.ID_BYTES]), context.now_ms):
+        # The delays were counted from a clock that has been set back since.
+        due_ms = [max(0, one - excess_ms) if at in jobs.delayed else one for at, one in enumerate(jobs.due_ms)]
+        jobs = replace(jobs, due_ms=due_ms)
+    context.trace = page.trace
+    first, size = write_jobs(context, jobs, intern_profiles(context, jobs, page.create_jobs), []), len(jobs.profiles)
+    context.trace = ""
+    families.put_range(context.writer, ChildRange(spawn.family, spawn.number, spawn.created, first, size))
+    families.put_spawn(context.writer, spawn._replace(created=spawn.created + size))
+    if spawn.created + size < spawn.total:
+        context.writer.put(
+            context.tables.families, families.key_of(families.TO_CREATE, context.index + 1, upload), item
+        )
+
+
+def discard_uploads(context: ApplyContext, family: Family) -> None:
+    for key, value in list(families.scan(context.writer, families.own_key(family.id, families.UPLOAD))):
+        _discard(context, key, Upload.unpack(value))
+
+
+def _discard(context: ApplyContext, upload_key: bytes, upload: Upload) -> None:
+    context.writer.delete(context.tables.families, upload_key)
+    context.writer.put(context.tables.families, families.key_of(families.TO_DISCARD, upload.id), b"")
+
+
+def discard_page(context: ApplyContext, upload: int, item: bytes) -> None:
+    """Deletes the next page of a discarded upload."""
+    if _take_page(context, upload):
+        context.writer.put(context.tables.families, families.key_of(families.TO_DISCARD, upload), item)
+
+
+def _take_page(context: ApplyContext, upload: int) -> bytes:
+    """Deletes the upload's first page and returns it; empty if none is left."""
+    for key, value in families.scan(context.writer, families.key_of(families.PAGE, upload)):
+        context.writer.delete(context.tables.families, key)
+        context.writer.written_rows += _PAGE_ROWS + len(value) // _BYTES_PER_ROW
+        return value
+    return b""
