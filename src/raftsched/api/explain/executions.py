@@ -6,7 +6,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
-from raftsched.api.explain.waits import explain_wait
+from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
@@ -111,7 +111,7 @@ def _cancelled(
             "START_DEADLINE", f"{subject} missed its start deadline of {deadline} {LATE_CAUSES}", LATE_REMEDY
         )
     replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
-    return make_explanation(
+    return cancelled_with_tree(ctx, row.job, subject) or make_explanation(
         "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail shows who did it", f"audit --job {row.job}"
     )
 

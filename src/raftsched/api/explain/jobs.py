@@ -12,6 +12,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
 from raftsched.api.explain.occurrences import explain_annotations, explain_occurrence
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
+from raftsched.api.explain.waits import cancelled_with_tree
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -106,7 +107,9 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
             found = make_explanation("JOB_PAUSED", f"{name} {paused}", f"resume the {kind}", f"{kind} resume {number}")
         case rows.JOB_CANCELLED:
             summary = f"{name} was cancelled on {ctx.at(job.row.cancelled_ms)}"
-            found = make_explanation("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
+            found = cancelled_with_tree(ctx, job.id, name) or make_explanation(
+                "CANCELLED", summary, "register the job again", f"audit --job {job.id}"
+            )
         case rows.JOB_COMPLETED:
             found = _completed(ctx, job, name)
         case rows.JOB_AWAITING_TICKS:

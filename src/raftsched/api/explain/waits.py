@@ -1,10 +1,25 @@
-"""Explains an execution that waits for its children or for a signal."""
+"""Explains an execution that waits for its children or for a signal, and a child that was cancelled with its tree."""
 
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation
 from raftsched.state.queries.children import some_unfinished
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store.executions import families
 from raftsched.v1.explain_pb2 import Explanation
+
+
+def cancelled_with_tree(ctx: ExplainContext, job: int, subject: str) -> Explanation | None:
+    """Explains a cancelled child whose spawn or parent was cancelled. The audit trail has no record of such a child."""
+    if (siblings := families.range_of(ctx.view, job)) is None:
+        return None
+    family = families.get(ctx.view, siblings.family)
+    if families.get_spawn(ctx.view, family.id, siblings.spawn).cancelled:
+        cause = "has cancelled the children of that spawn"
+    elif family.cancelled:
+        cause = "was cancelled or discarded"
+    else:
+        return None
+    summary = f"{subject} was cancelled; its parent, {ctx.job(family.job)}, {cause}"
+    return make_explanation("CANCELLED", summary, "see the parent", ctx.details_command(family.job, family.execution))
 
 
 def explain_wait(ctx: ExplainContext, record: ExecutionRecord, wait: families.Wait, subject: str) -> Explanation:
