@@ -135,7 +135,8 @@ func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (resul
 		}
 		if executionID = response.Job.LastExecutionId; executionID == 0 {
 			switch response.Job.State {
-			case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED:
+			case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED,
+				pb.JobState_JOB_STATE_NOT_NEEDED:
 				if !response.Job.AwaitsReplay {
 					return result, jobFailed("job %d is %s and has not run", jobID, response.Job.State)
 				}

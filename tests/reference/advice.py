@@ -20,6 +20,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
     "UPSTREAM_FAILED": lambda _, job: _may_lack_upstream(job),
+    "NOT_NEEDED": lambda _, job: job.is_error_step and (bool(job.skipped) or _may_lack_upstream(job)),
     "OVERLAP": lambda _, job: bool(job.skipped) or job.has_backlog,
     "CATCHING_UP": lambda _, job: job.is_backfilling,
     "CALENDAR_EXCLUDED": lambda world, job: job.next_ms - MINUTE_MS in world.model.closed[job.spec.namespace],

@@ -41,7 +41,7 @@ def follow_time(world: World) -> None:
     for job in model.present():
         # A retired dependent job starts nothing more. The cluster may notify its downstreams of that before it cancels
         # the job.
-        if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
+        if job.id in seen.jobs and seen.jobs[job.id].state in ("UPSTREAM_FAILED", "NOT_NEEDED"):
             job.exhausted_upstreams |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
     model.propagate_all()
     model.expire()
@@ -138,7 +138,10 @@ def _follow_retention(world: World) -> None:
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
             # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
             job.skipped.clear()
-        is_dead = job.state == "UPSTREAM_FAILED" and any(one.id not in world.seen.jobs for one in job.upstreams)
+        is_dead = job.state in ("UPSTREAM_FAILED", "NOT_NEEDED") and any(
+            one.id not in world.seen.jobs for one in job.upstreams
+        )
+        is_dead |= job.state == "NOT_NEEDED" and not job.recurs
         is_over = (job.is_cancelled or job.has_fired or is_dead) and all(one.is_removed for one in job.executions)
         job.is_gone = is_over and job.id not in world.seen.jobs
 

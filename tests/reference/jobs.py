@@ -206,6 +206,10 @@ class Job:
         return self.is_paused or (self.is_retired and not self.workflow)
 
     @property
+    def is_error_step(self) -> bool:
+        return self.spec.rule == "ANY_FAILED"
+
+    @property
     def state(self) -> str:
         if self.is_cancelled:
             return "CANCELLED"
@@ -215,5 +219,5 @@ class Job:
             return "PAUSED"
         if self.upstreams:
             is_unmet = self.is_exhausted if self.recurs else self.decided.get(ONCE) == "unmet"
-            return "UPSTREAM_FAILED" if is_unmet else "BLOCKED"
+            return "BLOCKED" if not is_unmet else "NOT_NEEDED" if self.is_error_step else "UPSTREAM_FAILED"
         return "COMPLETED" if self.next_ms is None else "SCHEDULED"

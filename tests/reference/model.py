@@ -41,6 +41,7 @@ def evaluate_rule(rule: str, ends: list[str | None]) -> str | None:
         "ALL_DONE": (have_ended, False),
         "ANY_SUCCESS": ("succeeded" in ends, have_ended),
         "NONE_FAILED": (have_ended and "failed" not in ends, "failed" in ends),
+        "ANY_FAILED": ("failed" in ends, have_ended),
     }[rule]
     return "started" if is_met else "unmet" if is_unmet else None
 
@@ -112,7 +113,7 @@ class Model:
             return True
         if job.state == "COMPLETED" and job.has_backlog:
             self.pause_queue(job)
-        elif job.state in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED"):
+        elif job.state in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "NOT_NEEDED"):
             job.is_paused, job.paused_ms = True, self.now_ms
         else:
             return False
@@ -520,6 +521,10 @@ class Model:
             job.decided[key] = now
         if now == "started":
             self._offer(Execution(job, key or self.now_ms, "", may_begin=key not in job.revived))
+        elif now == "unmet" and job.is_error_step and job.recurs:
+            # The tick is skipped for good, as if the overlap policy had refused its start.
+            job.decided[key] = "started"
+            self.skip(job, key)
         elif now == "unmet":
             job.was_unmet = True
             self.counts[job.spec.namespace, "skipped"] += job.recurs and key not in job.revived

@@ -30,7 +30,7 @@ _EVENTS = {
 
 
 def create_job(world: World, step: Step) -> None:
-    specs, upstreams = Specs(step.rng, world.features), _jobs(world, step)
+    specs, upstreams = Specs(step.rng, world.features), [job for job in _jobs(world, step) if not job.is_error_step]
     upstreams = step.rng.sample(upstreams, min(len(upstreams), step.rng.randint(0, 2)))
     if upstreams:
         spec = specs.downstream([job.id for job in upstreams], recurs=any(job.recurs for job in upstreams))

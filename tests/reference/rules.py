@@ -220,7 +220,8 @@ def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:
             time_ms = ms(run.scheduled_for)
             ends = {job: _end_in_run(job, time_ms) for job in steps}
             said = f"the run of workflow {workflow} for {run.scheduled_for:%T} is {run.state}"
-            if run.state == "SUCCEEDED" and set(ends.values()) != {"SUCCEEDED"}:
+            needed = {end for job, end in ends.items() if not (job.is_error_step and end is None)}
+            if run.state == "SUCCEEDED" and needed != {"SUCCEEDED"}:
                 yield f"{said}, but its steps ended as: {ends}"
             is_open = any(end in ("WAITING", "RUNNING") or _may_start(job, time_ms) for job, end in ends.items())
             if run.state in ("RUNNING", "WAITING", "PAUSED") and not is_open:

@@ -65,19 +65,22 @@ class Specs:
             max_runs=rng.randint(1, 3) if name and self._draws("max_runs") else 0,
         )
 
-    def downstream(self, upstreams: list[Any], *, recurs: bool, name: str | None = None) -> JobSpec:
+    def downstream(
+        self, upstreams: list[Any], *, recurs: bool, name: str | None = None, is_upstream: bool = False
+    ) -> JobSpec:
         policy = (
             self._rng.choice(_OVERLAPS) if recurs and self._draws("overlapping downstreams") else OverlapPolicy.ALLOW
         )
         overlap = self._overlap(policy) if recurs else {}
-        return self._job(name=name, depends_on=upstreams, rule=self._rng.choice(_RULES), **overlap)
+        rules = [rule for rule in _RULES if rule != DependencyRule.ANY_FAILED or not is_upstream]
+        return self._job(name=name, depends_on=upstreams, rule=self._rng.choice(rules), **overlap)
 
     def nodes(self, *, recurs: bool) -> list[Node]:
         rng = self._rng
         nodes = [Node(f"root{number}", self.root(recurs=recurs)) for number in range(rng.randint(1, 2))]
         for number in range(rng.randint(1, 3)):
             spec = self.downstream([], recurs=recurs)
-            upstreams = self._some([node.name for node in nodes])
+            upstreams = self._some([node.name for node in nodes if node.rule != DependencyRule.ANY_FAILED])
             job = replace(spec, rule=DependencyRule.UNSPECIFIED)
             nodes.append(Node(f"step{number}", job, depends_on=upstreams, rule=spec.rule))
         return rng.sample(nodes, len(nodes))
@@ -128,8 +131,10 @@ class Specs:
         old = file.get(name)
         recurs = _recurs(file, name) if old else recurs
         earlier = [one for one in JOB_NAMES[: JOB_NAMES.index(name)] if one in file and _recurs(file, one) == recurs]
+        earlier = [one for one in earlier if file[one].rule != DependencyRule.ANY_FAILED]
         if earlier and self._rng.random() < 0.8:
-            return self.downstream(self._some(earlier), recurs=recurs, name=name)
+            is_upstream = any(name in file[one].depends_on for one in JOB_NAMES if one in file)
+            return self.downstream(self._some(earlier), recurs=recurs, name=name, is_upstream=is_upstream)
         return old if old and not old.depends_on else self.root(recurs=recurs, name=name)
 
     def _job(self, **settings: Any) -> JobSpec:

@@ -56,7 +56,7 @@ export class SomeJobsFailed extends RaftschedError {
 /** The limits of one BulkCreateJobs call. The second leaves room for framing within 1 MiB. */
 const MAX_BULK_JOBS = 1_000;
 const MAX_BULK_BYTES = 1_000_000;
-const NEVER_RUNS = [JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED];
+const NEVER_RUNS = [JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED, JobState.NOT_NEEDED];
 /** Without linearizable reads, a partitioned node would return stale state forever. */
 const LINEARIZABLE = { linearizable: true };
 

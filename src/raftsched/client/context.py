@@ -306,6 +306,8 @@ class Context:
                 job_id=found.job_id,
                 execution_id=found.execution_id,
                 state=enum_value(UpstreamState, worker_pb2.UpstreamState.Name, found.state, "UPSTREAM_STATE_"),
+                error=found.error,
+                error_class=found.error_class,
             )
             for found in self._block.upstreams(self._index)
         )

@@ -68,6 +68,7 @@ class DependencyRule(StrEnum):
     * ALL_DONE: every upstream has finished, with any outcome.
     * ANY_SUCCESS: at least one upstream has succeeded.
     * NONE_FAILED: every upstream has succeeded or was skipped.
+    * ANY_FAILED: at least one upstream has failed. No job can depend on such an error step. Needs cluster level 4.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -75,6 +76,7 @@ class DependencyRule(StrEnum):
     ALL_DONE = "ALL_DONE"
     ANY_SUCCESS = "ANY_SUCCESS"
     NONE_FAILED = "NONE_FAILED"
+    ANY_FAILED = "ANY_FAILED"
 
 
 @frozen()

@@ -36,6 +36,8 @@ class JobState(StrEnum):
     BLOCKED = "BLOCKED"  # The job is waiting for its upstream jobs.
     # The job's dependency rule cannot be met, unless an upstream's dead letter is replayed.
     UPSTREAM_FAILED = "UPSTREAM_FAILED"
+    # The job has the rule ANY_FAILED, and its upstreams have ended without a failure for it to handle.
+    NOT_NEEDED = "NOT_NEEDED"
 
 
 class ExecutionState(StrEnum):
@@ -83,6 +85,7 @@ class SkipReason(StrEnum):
     * CALENDAR: a calendar excluded it.
     * UPDATED: the schedule was changed before it came due.
     * UPSTREAM: the dependency rule could not be met, or an upstream had no execution for that time.
+    * NOT_NEEDED: the job has the rule ANY_FAILED, and no upstream failed for that time.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -94,6 +97,7 @@ class SkipReason(StrEnum):
     CALENDAR = "CALENDAR"
     UPDATED = "UPDATED"
     UPSTREAM = "UPSTREAM"
+    NOT_NEEDED = "NOT_NEEDED"
 
 
 @frozen()
@@ -439,7 +443,7 @@ class UpstreamState(StrEnum):
     * FAILED: its execution became a dead letter.
     * UPSTREAM_FAILED: it never ran, because its own dependency rule could not be met.
     * SKIPPED: it was cancelled, deleted or skipped.
-    * UNFINISHED: it has not finished yet, which the rule ANY_SUCCESS allows.
+    * UNFINISHED: it has not finished yet, which the rules ANY_SUCCESS and ANY_FAILED allow.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -461,6 +465,9 @@ class Upstream:
     execution_id: int
     # Nodes of release 0.1.0 leave this UNSPECIFIED.
     state: UpstreamState = field(default=UpstreamState.UNSPECIFIED, compare=False)
+    # In the state FAILED: the dead letter's error and its class, unless the dead letter has been removed.
+    error: str = field(default="", compare=False)
+    error_class: str = field(default="", compare=False)
 
 
 @frozen()

@@ -39,6 +39,7 @@ class RunState(StrEnum):
     * UPSTREAM_FAILED: the step's dependency rule cannot be met.
     * PAUSED: the step would be WAITING, but is paused.
     * NO_RECORD: the run never reached the step, or retention has removed the record.
+    * NOT_NEEDED: the step has the rule ANY_FAILED, and no upstream failed. The run can still succeed.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -53,6 +54,7 @@ class RunState(StrEnum):
     CANCELLED = "CANCELLED"
     PAUSED = "PAUSED"
     NO_RECORD = "NO_RECORD"
+    NOT_NEEDED = "NOT_NEEDED"
 
 
 @frozen(kw_only=True)

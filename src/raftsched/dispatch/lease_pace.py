@@ -58,7 +58,7 @@ class LeasePace:
     def sent(self, leased: Leased, now_s: float) -> bool:
         """Counts a batch as sent, and returns whether to request a receipt for it."""
         self._sent_bytes += sum(map(len, leased.payloads))
-        self._sent_bytes += upstreams.BYTES_EACH * sum(len(found) for _, found in leased.upstreams)
+        self._sent_bytes += sum(upstreams.BYTES_EACH + len(one.error) for _, found in leased.upstreams for one in found)
         covered_bytes = self._awaited[-1].sent_bytes if self._awaited else self._received_bytes
         if self._sent_bytes - covered_bytes < RECEIPT_EVERY_BYTES:
             return False

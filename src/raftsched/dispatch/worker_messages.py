@@ -62,7 +62,9 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         listed = batch.upstreams.add(execution_id=execution)
         for upstream in upstreams:
             add = listed.executions.add if upstream.execution else listed.others.add
-            add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
+            added = add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
+            if upstream.error or upstream.error_class:
+                added.error, added.error_class = upstream.error, upstream.error_class
     for execution, row in leased.progress.items():
         batch.progress[execution].CopyFrom(
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from difflib import get_close_matches
 from enum import Enum, IntEnum, auto
 
-from raftsched.model.errors import DependencyCycle, UnknownNode
+from raftsched.model.errors import DependencyCycle, InvalidField, UnknownNode
 
 # An error message shows only this many names from each end of a long path.
 _PATH_ENDS = 5
@@ -18,6 +18,8 @@ class Rule(IntEnum):
     ALL_DONE = 2
     ANY_SUCCESS = 3
     NONE_FAILED = 4
+    # A job with this rule is an *error step*. From level 4 on.
+    ANY_FAILED = 5
 
 
 class Verdict(Enum):
@@ -37,6 +39,7 @@ def evaluate_rule(rule: Rule, total: int, *, succeeded: int, failed: int, skippe
     * ALL_DONE: every upstream finished.
     * ANY_SUCCESS: at least one upstream succeeded.
     * NONE_FAILED: every upstream finished, and none failed. A skip is not a failure.
+    * ANY_FAILED: at least one upstream failed.
     """
     ended = succeeded + failed + skipped
     met, lost = {
@@ -44,10 +47,23 @@ def evaluate_rule(rule: Rule, total: int, *, succeeded: int, failed: int, skippe
         Rule.ALL_DONE: (ended == total, False),
         Rule.ANY_SUCCESS: (succeeded > 0, ended == total),
         Rule.NONE_FAILED: (ended == total and failed == 0, failed > 0),
+        Rule.ANY_FAILED: (failed > 0, ended == total),
     }[rule]
     if met:
         return Verdict.MET
     return Verdict.NEVER if lost else Verdict.NOT_YET
+
+
+def check_upstream_rule(rule: int, field: str) -> None:
+    """Raises InvalidField if an upstream with this rule is an error step.
+
+    An error step normally does not run, so the jobs after it would look skipped or failed in every healthy run.
+    """
+    if rule == Rule.ANY_FAILED:
+        raise InvalidField(
+            "no job can depend on a job with the rule any_failed; let that job's handler spawn the further work",
+            field=field,
+        )
 
 
 def upstream_positions(names: Sequence[str], depends_on: Sequence[Sequence[str]], field: str) -> list[list[int]]:

@@ -169,6 +169,8 @@ class Upstream:
     job: int
     execution: int
     state: UpstreamState
+    error: str = ""
+    error_class: str = ""
 
 
 @dataclass(frozen=True, slots=True)

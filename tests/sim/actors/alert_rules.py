@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from google.protobuf.message import Message
 
 from raftsched.internal.v1 import alerting_pb2
-from raftsched.model import alerts, levels
+from raftsched.model import alerts, dag, levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule
@@ -79,7 +79,7 @@ def _has_missed_its_run(machine: Machine, job_key: bytes, until_ms: int) -> bool
     if job.state != rows.JOB_UPSTREAM_FAILED or job.last_execution or job.created_ms > until_ms:
         return False
     wait = Wait.unpack(view.get(view.tables.waits, job_key) or b"")
-    if wait.recurring or machine.profile(job.profile).namespace != "default":
+    if wait.recurring or wait.rule == dag.Rule.ANY_FAILED or machine.profile(job.profile).namespace != "default":
         return False
     upstreams = job_table.get_many(view, id_columns.split_ids(wait.upstreams))
     return all(

@@ -34,7 +34,7 @@ from tests.sim.actors.change_calls import ChangeCalls, check_became_invalid, dra
 from tests.sim.actors.create_requests import creation, draw_namespace, draw_settings
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.specs import Spec
-from tests.sim.checks.dependencies import RULES
+from tests.sim.checks.dependencies import ANY_FAILED, RULES
 from tests.sim.checks.ledger import JobRecord, Ledger
 from tests.sim.checks.searches import page_through
 from tests.sim.faults.backlogs import BURST, BURST_EVERY_S, MOST_BURSTS, OTHERS, TENANT
@@ -170,6 +170,7 @@ class SimClient(ChangeCalls):
             record.rule, record.follows_ticks = rng.choice(RULES), roots[0].is_recurring
             draw_dependent_settings(record, rng)
             records = [*records, record]
+        self._maybe_make_error_step(records[-1])
         for record in records:
             record.is_node = True
         await self._submit_creation(records)
@@ -178,6 +179,7 @@ class SimClient(ChangeCalls):
         """Creates a job that depends on existing jobs, which may be workflow steps and may have finished."""
         rng = self._rng
         known = [one for one in self._ledger.jobs.values() if one.job_id and not one.is_delete_asked]
+        known = [one for one in known if one.rule != ANY_FAILED]
         lately = [one for one in known if not one.is_recurring][-15:]
         recurring = [one for one in known if one.is_recurring and one.cancel_asked_ms is None]
         chosen = rng.sample(lately, min(len(lately), rng.randint(0, 2)))
@@ -191,9 +193,17 @@ class SimClient(ChangeCalls):
         record.upstreams = [one.key for one in chosen]
         record.upstream_ids = [one.job_id for one in chosen]
         record.rule = rng.choice(RULES)
+        self._maybe_make_error_step(record)
         record.follows_ticks = any(one.is_recurring or one.follows_ticks for one in chosen)
         draw_dependent_settings(record, rng)
         await self._submit_creation([record])
+
+    def _maybe_make_error_step(self, record: JobRecord) -> None:
+        """Gives the rule ANY_FAILED to every third job, while all nodes are at level 4."""
+        if len(self._ledger.jobs) % 3 == 0 and all(
+            node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes
+        ):
+            record.rule = ANY_FAILED
 
     def _is_any_gone(self, upstreams: list[str]) -> bool:
         """Whether any of these jobs may have been deleted, or removed by retention."""

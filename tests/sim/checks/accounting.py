@@ -27,6 +27,7 @@ REASONS = {
     execution_pb2.SKIP_REASON_PAUSED: "PAUSED",
     execution_pb2.SKIP_REASON_START_DEADLINE: "START_DEADLINE",
     execution_pb2.SKIP_REASON_UPSTREAM: "UPSTREAM",
+    execution_pb2.SKIP_REASON_NOT_NEEDED: "NOT_NEEDED",
     execution_pb2.SKIP_REASON_UPDATED: "UPDATED",
 }
 OVER = {ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED}
@@ -162,7 +163,7 @@ class Account:
         """Whether an upstream's replay or second run revived this tick after its skip record could no
         longer be undone.
         """
-        if row.reason != execution_pb2.SKIP_REASON_UPSTREAM:
+        if row.reason not in (execution_pb2.SKIP_REASON_UPSTREAM, execution_pb2.SKIP_REASON_NOT_NEEDED):
             return False
         is_removed = any(first_ms == first and row == one for _, first, one in self.archive.skips)
         has_run = any(one.scheduled_for_ms == first_ms for one in self.executions.values())
@@ -183,7 +184,7 @@ class Account:
         if record.cancel_asked_ms is not None or self._may_cancel:
             reasons.add("CANCELLED")
         if record.upstreams:
-            reasons.add("UPSTREAM")
+            reasons.add("NOT_NEEDED" if record.rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED else "UPSTREAM")
         queues = any(settings.overlap == job_pb2.OVERLAP_POLICY_QUEUE for settings in record.all_settings)
         if self.eras or (queues and record.later_settings):
             # An update drops the occurrences of the old schedule, or of an overlap queue that it abolishes.

@@ -13,6 +13,8 @@ _ALL_SUCCESS = job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
 _ALL_DONE = job_pb2.DEPENDENCY_RULE_ALL_DONE
 _ANY_SUCCESS = job_pb2.DEPENDENCY_RULE_ANY_SUCCESS
 _NONE_FAILED = job_pb2.DEPENDENCY_RULE_NONE_FAILED
+ANY_FAILED = job_pb2.DEPENDENCY_RULE_ANY_FAILED
+# The rules that every level has.
 RULES = (_ALL_SUCCESS, _ALL_DONE, _ANY_SUCCESS, _NONE_FAILED)
 _TO_COME = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED)
 _SUCCEEDED, _FAILED, _SKIPPED = ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED
@@ -57,13 +59,20 @@ def expect(account: Account, accounts: Mapping[str, Account], *, all_notified: b
 
 
 def _check_met(account: Account, started: rows.ExecutionRow, upstreams: Upstreams) -> None:
-    """Checks that the successes which the job's rule requires had happened before this execution fired."""
+    """Checks that the outcomes which the job's rule requires had happened before this execution fired."""
+    if account.record.rule == ANY_FAILED and not any(one is None or _may_have_failed(one) for one in upstreams):
+        raise Violation(f"{account.record.key} began, and none of {account.record.upstreams} has failed")
     if account.record.rule not in (_ALL_SUCCESS, _ANY_SUCCESS):
         return
     had = [upstream is None or _has_succeeded_by(upstream, account, started) for upstream in upstreams]
     if not (all(had) if account.record.rule == _ALL_SUCCESS else any(had)):
         what = f"{account.record.key} began at {started.fired_ms} for {started.scheduled_for_ms}"
         raise Violation(f"{what}, and its rule {account.record.rule} was not met by {account.record.upstreams}")
+
+
+def _may_have_failed(account: Account) -> bool:
+    """Whether the job has had a dead letter, or has a rule that may have been unmet for a time."""
+    return account.record.rule != 0 or any(one.status == _FAILED for one in account.executions.values())
 
 
 def _has_succeeded_by(upstream: Account, account: Account, started: rows.ExecutionRow) -> bool:
@@ -77,7 +86,7 @@ def _has_succeeded_by(upstream: Account, account: Account, started: rows.Executi
 
 
 def _expect_instances(account: Account, upstreams: Upstreams, times_ms: set[int]) -> None:
-    """Expects a run for each tick at which all upstreams succeeded, since that meets every rule."""
+    """Expects a run or a skip for each tick at which all upstreams succeeded, since that decides every rule."""
     known = [upstream for upstream in upstreams if upstream is not None]
     if len(known) < len(upstreams):
         # The ticks of the deleted upstreams are unknown, so any recorded time is acceptable.
@@ -134,6 +143,7 @@ def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_noti
             _ANY_SUCCESS: any(any_succeeded),
             _ALL_DONE: all(map(_has_ended, known)),
             _NONE_FAILED: all(any_succeeded[at] or _was_cancelled(upstream) for at, upstream in enumerate(known)),
+            ANY_FAILED: any(map(_may_have_failed, known)),
         }
         if not met[rule]:
             raise Violation(f"{key} ran, and its rule {rule} was not met by {account.record.upstreams}")
@@ -145,6 +155,7 @@ def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_noti
             _ANY_SUCCESS: all(failed),
             _ALL_DONE: False,
             _NONE_FAILED: any(_FAILED in one for one in ends),
+            ANY_FAILED: {_FAILED} not in ends,
         }
         if not unmet[rule]:
             raise Violation(

@@ -15,6 +15,7 @@ def _final(rule: Rule, outcomes: tuple[str, ...]) -> bool:
         Rule.ALL_DONE: True,
         Rule.ANY_SUCCESS: "s" in outcomes,
         Rule.NONE_FAILED: "f" not in outcomes,
+        Rule.ANY_FAILED: "f" in outcomes,
     }[rule]
 
 

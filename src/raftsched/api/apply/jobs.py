@@ -62,7 +62,7 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
         require_existing(upstreams, ctx)
         plan.change.removed_upstreams.update(upstreams.removed)
         plan.is_draft = bool(upstreams.coming)
-        ctx.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs)
+        ctx.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs, rule=job.dependencies.rule)
     plan.keep_times([asked])
     if ctx.level >= levels.LEVEL_3 and names != plan.declared.upstream_names:
         plan.declared.upstream_names[:], plan.writes = names, True

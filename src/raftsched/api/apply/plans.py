@@ -39,6 +39,8 @@ class Upstream:
     recurs: bool = False
     # Set only for a one-off that retention has removed: the job's final state, from `Declaration.ended`.
     ended: int | None = None
+    # Set only for a job that the request has yet to create: its dependency rule.
+    rule: int = 0
 
 
 @dataclass(slots=True)

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 from raftsched.api.apply.plans import PlanContext, Upstream
 from raftsched.api.jobs.names import upstream_names
 from raftsched.model import levels
+from raftsched.model.dag import check_upstream_rule
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration
+from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import apply_pb2, job_pb2
 
 
@@ -80,11 +82,15 @@ def find_upstreams(
 
 def require_existing(upstreams: Upstreams, ctx: PlanContext) -> None:
     """Raises JobNotFound unless each upstream exists, will be created by this request, or is a removed one-off that
-    ran.
+    ran. Raises InvalidField if an upstream is an error step.
     """
     for place, upstream in enumerate(upstreams.job.dependencies.job_ids):
         if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ctx, upstream):
             raise JobNotFound(field=f"dependencies.job_ids[{place}]", job_id=str(upstream))
+        if upstream in upstreams.coming:
+            check_upstream_rule(ctx.planned[upstreams.coming[upstream]].rule, "dependencies")
+        elif wait := ctx.view.get(ctx.view.tables.waits, keys.pack_id(upstream)):
+            check_upstream_rule(Wait.unpack(wait).rule, "dependencies")
 
 
 def _upstream(namespace: str, name: str, ctx: PlanContext) -> Upstream | None:

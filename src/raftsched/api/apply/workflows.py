@@ -66,8 +66,10 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Pla
     if plan.change.HasField("create"):
         _check_job_names(wanted, first, ctx)
         plan.keep_times(list(times.values()))
-        new = Upstream(0, any(recurs(node.job) for node in wanted.nodes))
-        ctx.planned.update({node.job.name: new for node in wanted.nodes if node.job.name})
+        is_recurring = any(recurs(node.job) for node in wanted.nodes)
+        ctx.planned.update(
+            {node.job.name: Upstream(0, is_recurring, rule=node.rule) for node in wanted.nodes if node.job.name}
+        )
     else:
         plan.keep_times([times[name] for name in stored])
     return plan.finish(ctx)

@@ -38,6 +38,7 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
         LATE_REMEDY,
     ),
     execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", BACKFILL),
+    execution_pb2.SKIP_REASON_NOT_NEEDED: ("NOT_NEEDED", "no upstream failed, and its rule is any_failed", ""),
 }
 # A user's action causes these skips, so the explanation points to the audit trail.
 _IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")

@@ -76,7 +76,8 @@ def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) 
     `instance_ms` is the tick of the waiting instance. It is 0 for a job that runs once, and for a recurring job that
     has no open instance.
     """
-    if instance_ms and (absent := _absent_roots(ctx, job, instance_ms)):
+    is_error_step = job.profile.dependency_rule == Rule.ANY_FAILED
+    if instance_ms and not is_error_step and (absent := _absent_roots(ctx, job, instance_ms)):
         cause = f"{ctx.jobs(absent)} {'has' if len(absent) == 1 else 'have'} no run at that time"
         return make_explanation(
             "UPSTREAM_FAILED",
@@ -90,7 +91,7 @@ def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) 
     completed = {} if instance_ms else {one: _completed_roots(ctx, one) for one in waiting[:MAX_BLOCKING]}
     if roots := sorted({root for found in completed.values() for root in found}):
         waiting = [upstream for upstream in waiting if not completed.get(upstream)]
-        if not waiting or job.profile.dependency_rule != Rule.ANY_SUCCESS:
+        if not waiting or job.profile.dependency_rule not in (Rule.ANY_SUCCESS, Rule.ANY_FAILED):
             cause = f"{ctx.jobs(roots)} {'is' if len(roots) == 1 else 'are'} complete"
             return make_explanation(
                 "UPSTREAM_UNFINISHED",
@@ -120,7 +121,7 @@ def lost_upstreams(ctx: ExplainContext, job: JobRecord) -> Explanation | None:
     if not gone or len(gone) < job.wait.total - job.wait.once:
         return None
     return make_explanation(
-        "UPSTREAM_FAILED",
+        "NOT_NEEDED" if job.profile.dependency_rule == Rule.ANY_FAILED else "UPSTREAM_FAILED",
         f"{ctx.job(job.id)} gets no further tick because {ctx.jobs(gone)} will not run again",
         "register the job again, with an upstream that still runs",
         ctx.details_command(gone[0]),
@@ -133,6 +134,8 @@ def failed_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int, subj
 
     Retention may have removed the upstreams' outcomes, in which case the cause is described generically.
     """
+    if job.profile.dependency_rule == Rule.ANY_FAILED:
+        return make_explanation("NOT_NEEDED", f"{ctx.job(job.id)} is not needed because no upstream failed", "")
     outcomes = _outcomes(ctx, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
     skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.EXCLUDED)]

@@ -20,7 +20,8 @@ def checked_rule(rule: int, field: str) -> int:
     """Validates a DependencyRule, and returns it, or ALL_SUCCESS if it is unset. Raises InvalidField."""
     if rule not in job_pb2.DependencyRule.values():
         raise InvalidField(
-            f"{rule} is not a rule; ALL_SUCCESS, ALL_DONE, ANY_SUCCESS and NONE_FAILED are allowed", field=field
+            f"{rule} is not a rule; ALL_SUCCESS, ALL_DONE, ANY_SUCCESS, NONE_FAILED and ANY_FAILED are allowed",
+            field=field,
         )
     return rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
 

@@ -13,7 +13,7 @@ from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.dag import topological_order, upstream_positions
+from raftsched.model.dag import check_upstream_rule, topological_order, upstream_positions
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -72,6 +72,9 @@ def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], 
         )
     names = _names(nodes)
     upstreams = _upstreams(nodes, names)
+    for number, positions in enumerate(upstreams):
+        for place, position in enumerate(positions):
+            check_upstream_rule(nodes[position].rule, f"nodes[{number}].depends_on[{place}]")
     _check_roots(nodes)
     _share_hashed(nodes)
     return names, upstreams

@@ -42,6 +42,8 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
     """Returns the job that the options of `job create` describe. Raises UsageError and BadParameter."""
     tz: ZoneInfo | None = options["tz"]
     given = [name for name in ("run_at", "cron", "every", "depends_on") if options.get(name) not in (None, ())]
+    if options.get("rule") and not given:
+        raise click.UsageError("--rule goes with --depends-on")
     if len(given) > 1:
         flags = " and ".join(f"--{name.replace('_', '-')}" for name in given)
         raise click.UsageError(f"{flags} exclude each other: a job has one schedule")

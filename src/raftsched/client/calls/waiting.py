@@ -19,7 +19,7 @@ _MAX_PAUSE_S = 1.0
 # The last poll may exceed the timeout by this much, so that a timeout of 0 still returns an existing result.
 LAST_POLL_S = 1.0
 
-_ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
+_ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED, JobState.NOT_NEEDED)
 
 
 class _Reads(Protocol):
@@ -85,7 +85,7 @@ async def wait_encoded_result(
 
 
 def never_runs(job: Job) -> bool:
-    """Whether the job is CANCELLED, COMPLETED or UPSTREAM_FAILED, and no upstream's replay in progress may
+    """Whether the job is CANCELLED, COMPLETED, NOT_NEEDED or UPSTREAM_FAILED, and no upstream's replay in progress may
     revive it.
     """
     return job.state in _ENDED and not job.awaits_replay

@@ -38,7 +38,11 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         hint = "; to delay a recurring job, pass a timedelta as start" if given[0] == "delay" and given[1:] else ""
         raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
     if spec.rule is not values.DependencyRule.UNSPECIFIED and not spec.depends_on:
-        raise InvalidField("only a job with depends_on has a rule", field="rule")
+        # Most rules are met by an empty list, so the job runs at once.
+        if given or not is_needed:
+            raise InvalidField("only a job with depends_on has a rule", field="rule")
+        if member_name(values.DependencyRule, spec.rule, "rule") in ("ANY_SUCCESS", "ANY_FAILED"):
+            raise InvalidField("can never be met, because depends_on is empty", field="rule")
     if spec.time_zone and spec.cron is None:
         raise InvalidField("only a cron schedule has a time zone", field="time_zone")
     for field in _CRON_ONLY:

@@ -2,11 +2,18 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any, TypedDict
+from typing import Any, Protocol, TypedDict
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.policies import CatchUpPolicy, DependencyRule, JitterMode, OverlapPolicy, Retention, RetryPolicy
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
+
+
+class JobHandle(Protocol):
+    """The handle of a job, such as the result of `Task.send`."""
+
+    @property
+    def job_id(self) -> int: ...
 
 
 class SharedSettings(TypedDict, total=False):
@@ -54,7 +61,7 @@ class SendSettings(SharedSettings, total=False):
 
     run_at: datetime | None
     delay: timedelta | float | None
-    depends_on: Sequence[int | str]
+    depends_on: Sequence[int | str | JobHandle]
     rule: DependencyRule
 
 

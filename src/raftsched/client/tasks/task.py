@@ -9,19 +9,22 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeV
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.waiting import wait_encoded_result
-from raftsched.client.errors import InvalidField, JobNotFound
+from raftsched.client.errors import ExecutionFinished, InvalidField, JobNotFound, JobRunning
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import known_tasks
+from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import SendSettings, SharedSettings, TaskSettings, require_known
-from raftsched.client.values import Job, JobSpec
+from raftsched.client.values import Job, JobSpec, JobState
 
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 _JSON = "application/json"
+# A job with a running execution has one of these states only if it is to run again.
+_RECURS = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
 
 
 class Task(Generic[P, R_co]):
@@ -66,10 +69,7 @@ class Task(Generic[P, R_co]):
             payload.rules = payload.rules._replace(own_settings=self._own_settings)
         known_tasks[self.name] = self._body
         namespace = self._origin.namespace
-        settings = self._settings
-        if "depends_on" in settings:
-            # The job may be delivered later, such as at a commit. By then the caller may have changed its list.
-            settings = settings | {"depends_on": tuple(settings["depends_on"] or ())}
+        settings = _with_upstream_ids(self._settings)
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)
 
@@ -90,7 +90,8 @@ class Task(Generic[P, R_co]):
                 task's own settings have changed. Settings that are given here must be the same.
             job_name: A name that is unique among the namespace's unfinished jobs.
             sender: Overrides the application's sender.
-            settings: See JobSpec. Labels are merged with the task's own labels.
+            settings: See JobSpec. Labels are merged with the task's own labels. `depends_on` also takes handles, and
+                raises NotSentYet for a handle whose job is still deferred.
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
@@ -99,7 +100,7 @@ class Task(Generic[P, R_co]):
             given["depends_on"] = tuple(given["depends_on"])
         other = copy.copy(self)
         other._settings = self._settings | given
-        convert.job_message(JobSpec(self.name, **other._settings), "")
+        convert.job_message(JobSpec(self.name, **_with_upstream_ids(other._settings)), "")
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())
@@ -164,7 +165,10 @@ class TaskCall(Generic[R_co]):
 
 
 class Sent(Generic[R_co]):
-    """The handle of a sent task's job, with which the caller can wait for the result."""
+    """The handle of a sent task's job, with which the caller can follow, signal or cancel the job.
+
+    Its methods raise JobNotFound if the task has no such job, and NotSentYet like `job_id`.
+    """
 
     __slots__ = ("_index", "_outgoing", "_task")
 
@@ -186,14 +190,73 @@ class Sent(Generic[R_co]):
     def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Waits through all retries for the function's return value. `timeout` is in seconds, and None means no limit.
 
-        Raises JobFailed if the job ends without a result, WaitTimeout after `timeout`, JobNotFound if the task has no
-        such job, and NotSentYet like `job_id`.
+        Raises JobFailed if the job ends without a result, and WaitTimeout after `timeout`.
         """
         return self._task.decode_result(self._outgoing.origin._call(self._waiting(timeout)))
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:  # noqa: ASYNC109
         """The awaitable form of `result`, for any event loop."""
         return self._task.decode_result(await self._outgoing.origin._acall(self._waiting(timeout)))
+
+    def state(self) -> JobState:
+        """Returns the job's current state."""
+        return self._outgoing.origin._call(self._job).state
+
+    async def astate(self) -> JobState:
+        """The awaitable form of `state`."""
+        return (await self._outgoing.origin._acall(self._job)).state
+
+    def progress(self) -> Progress | None:
+        """Returns the latest progress that the job has reported, or None."""
+        return self._outgoing.origin._call(self._progress)
+
+    async def aprogress(self) -> Progress | None:
+        """The awaitable form of `progress`."""
+        return await self._outgoing.origin._acall(self._progress)
+
+    def cancel(self) -> None:
+        """Cancels the job and its descendants. Safe to repeat. Raises JobFinished if nothing is left to cancel.
+
+        A running handler is asked to stop, as by `Client.cancel_execution`. The call does not wait for that.
+        """
+        self._outgoing.origin._call(self._cancel)
+
+    async def acancel(self) -> None:
+        """The awaitable form of `cancel`."""
+        await self._outgoing.origin._acall(self._cancel)
+
+    def signal(self, name: str, value: Any = None) -> bool:
+        """Sends a signal to the job; see `Client.signal`."""
+        return self._outgoing.origin._call(functools.partial(self._signal, name, value))
+
+    async def asignal(self, name: str, value: Any = None) -> bool:
+        """The awaitable form of `signal`."""
+        return await self._outgoing.origin._acall(functools.partial(self._signal, name, value))
+
+    async def _job(self, client: Client) -> Job:
+        return await _OneTasksClient(client, self._task.name).get(self.job_id, linearizable=True)
+
+    async def _progress(self, client: Client) -> Progress | None:
+        execution_id = (await self._job(client)).last_execution_id
+        return (await client.get_execution(execution_id, linearizable=True)).progress if execution_id else None
+
+    async def _cancel(self, client: Client) -> None:
+        job = await self._job(client)
+        if job.state is JobState.CANCELLED:
+            return
+        try:
+            await client.cancel(job.id)
+        except JobRunning as running:
+            if (await self._job(client)).state in _RECURS:
+                # Stopping one execution would not end a recurring job.
+                raise
+            try:
+                await client.cancel_execution(int(running.metadata["execution"]))
+            except ExecutionFinished:
+                await self._cancel(client)
+
+    async def _signal(self, name: str, value: Any, client: Client) -> bool:
+        return await client.signal((await self._job(client)).id, name, value)
 
     def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name
@@ -215,6 +278,19 @@ class _OneTasksClient:
         if job.handler != self._handler:
             raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
         return job
+
+
+def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:
+    """Returns the settings with a copy of `depends_on`, in which job ids replace handles.
+
+    The job may be delivered later, such as at a commit. By then the caller may have changed its list.
+    """
+    if "depends_on" not in settings:
+        return settings
+    upstreams = settings["depends_on"] or ()
+    if isinstance(upstreams, str | bytes) or not isinstance(upstreams, Iterable):
+        raise InvalidField("must be a sequence of ids and names, or of handles", field="depends_on")
+    return settings | {"depends_on": tuple(getattr(one, "job_id", one) for one in upstreams)}
 
 
 def send_calls(

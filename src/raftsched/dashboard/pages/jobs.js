@@ -26,6 +26,7 @@ const STATUSES = {
   BLOCKED: "Awaits upstreams",
   DEAD_LETTER: "Dead letter",
   UPSTREAM_FAILED: "Upstream failed",
+  NOT_NEEDED: "Not needed",
   SUCCEEDED: "Succeeded",
   COMPLETED: "Completed",
   CANCELLED: "Cancelled",

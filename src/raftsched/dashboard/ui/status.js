@@ -43,6 +43,7 @@ const LOOKS = {
   COMPLETED: ["plain", "check"],
   CONNECTED: ["plain", "check"],
   SKIPPED: ["plain", "skip"],
+  NOT_NEEDED: ["plain", "skip"],
 };
 
 /** @type {Record<string, string>} */
@@ -55,6 +56,7 @@ const SKIP_REASONS = {
   CALENDAR: "A calendar excludes this time",
   UPDATED: "The schedule was changed",
   UPSTREAM: "Its upstreams did not meet the dependency rule",
+  NOT_NEEDED: "No upstream failed",
 };
 
 /** @param {string | null} status */

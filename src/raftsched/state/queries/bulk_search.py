@@ -24,7 +24,12 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import bulk_pb2, job_pb2
 
-_WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED, job_pb2.JOB_STATE_UPSTREAM_FAILED}
+_WAITING = {
+    job_pb2.JOB_STATE_SCHEDULED,
+    job_pb2.JOB_STATE_BLOCKED,
+    job_pb2.JOB_STATE_UPSTREAM_FAILED,
+    job_pb2.JOB_STATE_NOT_NEEDED,
+}
 # For each kind of action, the states of the jobs or executions that it applies to.
 STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),

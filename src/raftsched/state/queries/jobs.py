@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.dag import Rule
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
@@ -115,7 +116,8 @@ def derived_state(view: View, job_row: bytes) -> int:
     if stored == rows.JOB_BLOCKED:
         return job_pb2.JOB_STATE_BLOCKED
     if stored == rows.JOB_UPSTREAM_FAILED:
-        return job_pb2.JOB_STATE_UPSTREAM_FAILED
+        is_error_step = get_profile(view, job_row[rows.JOB_PROFILE]).dependency_rule == Rule.ANY_FAILED
+        return job_pb2.JOB_STATE_NOT_NEEDED if is_error_step else job_pb2.JOB_STATE_UPSTREAM_FAILED
     if stored != rows.JOB_FIRED:
         return job_pb2.JOB_STATE_SCHEDULED
     execution_row = ExecutionReader(view).get(job_row[rows.JOB_LAST_EXECUTION])

@@ -268,7 +268,7 @@ def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | N
             return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
         # The only records that can lie inside a range are single skipped triggers. Any other record that ends before
         # `time_ms` shows that no earlier range reaches that time.
-        if row.count > 1 or row.reason == execution_pb2.SKIP_REASON_UPSTREAM:
+        if row.count > 1 or row.reason in (execution_pb2.SKIP_REASON_UPSTREAM, execution_pb2.SKIP_REASON_NOT_NEEDED):
             break
     return None
 

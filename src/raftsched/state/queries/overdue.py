@@ -30,7 +30,11 @@ FINISHED_IN_A_ROW = 16
 MAX_ANCESTORS = 64
 _MAX_EXAMINED_IN_TOTAL = 4 * MAX_EXAMINED
 _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
-_NEVER_DUE = (execution_pb2.SKIP_REASON_CALENDAR, execution_pb2.SKIP_REASON_UPDATED)
+_NEVER_DUE = (
+    execution_pb2.SKIP_REASON_CALENDAR,
+    execution_pb2.SKIP_REASON_UPDATED,
+    execution_pb2.SKIP_REASON_NOT_NEEDED,
+)
 # The skip reasons of ticks that should have run. Ticks that a calendar or an update removed were never due.
 _MISSED_REASONS = frozenset(execution_pb2.SkipReason.values()).difference(_NEVER_DUE)
 # The skip reasons that count as a failure to start.
@@ -67,7 +71,9 @@ class OverdueSearch:
         self._job = rows.JobRow.unpack(job_row)
         profile = catalog.profile(job_row[rows.JOB_PROFILE])
         self._jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
-        wait = view.get(view.tables.waits, job_key) if profile.message.dependency_rule else None
+        # An error step is not expected to run after its ancestors. It is due only once a failure has started it.
+        follows_ancestors = profile.message.dependency_rule not in (0, Rule.ANY_FAILED)
+        wait = view.get(view.tables.waits, job_key) if follows_ancestors else None
         self._wait = None if wait is None else Wait.unpack(wait)
         self._downstream = downstream
         self.examined = 0

@@ -157,11 +157,13 @@ class Graph:
         """Returns the only run of a one-off workflow, or the next run of a recurring one."""
         time_ms = min(row.scheduled_for_ms or row.created_ms for row in (self.roots or self.jobs).values())
         if not self.recurs:
-            return Run(time_ms, self._infer_successes([self._only_cell(node) for node in self.nodes]))
+            return Run(
+                time_ms, self._with_unneeded(self._infer_successes([self._only_cell(node) for node in self.nodes]))
+            )
         cells = [_unfired(node) for node in self.nodes]
         if not any(row.state in rows.TICKING_STATES for row in self.roots.values()):
             cells = [Cell(states.RUN_STATE_NO_RECORD) if cell.state in UNFINISHED else cell for cell in cells]
-        return Run(time_ms, cells)
+        return Run(time_ms, self._with_unneeded(cells))
 
     def _node(self, position: int) -> GraphNode:
         view, job = self.view, self.id + position
@@ -227,7 +229,7 @@ class Graph:
                     cells[position] = _unfired(self.nodes[position])
                     reaching.append(position)
         filled = [cell or self._unreached(node, time_ms) for node, cell in zip(self.nodes, cells, strict=True)]
-        return Run(time_ms, self._infer_successes(filled))
+        return Run(time_ms, self._with_unneeded(self._infer_successes(filled)))
 
     def _may_start(self, node: GraphNode, time_ms: int) -> bool:
         """Whether a step without a record is about to get one, without waiting for a further upstream.
@@ -261,6 +263,21 @@ class Graph:
     def _instance(self, node: GraphNode, time_ms: int) -> Instance:
         value = self.view.get(self.view.tables.waits, id_columns.pack_ids((node.job, time_ms)))
         return Instance.unpack(value) if value is not None else Instance()
+
+    def _with_unneeded(self, cells: list[Cell]) -> list[Cell]:
+        """Gives the state NOT_NEEDED to each error step that had no failure to handle, even if its record is gone."""
+        for position, node in enumerate(self.nodes):
+            if node.wait is None or node.wait.rule != Rule.ANY_FAILED:
+                continue
+            cell, upstreams = cells[position], [cells[upstream] for upstream in node.upstreams]
+            have_succeeded = all(one.has_succeeded or one.state == states.RUN_STATE_SUCCEEDED for one in upstreams)
+            if (
+                cell.state == states.RUN_STATE_UPSTREAM_FAILED
+                or cell.skip_reason == execution_pb2.SKIP_REASON_NOT_NEEDED
+                or (cell.state == states.RUN_STATE_NO_RECORD and have_succeeded)
+            ):
+                cells[position] = Cell(states.RUN_STATE_NOT_NEEDED)
+        return cells
 
     def _infer_successes(self, cells: list[Cell]) -> list[Cell]:
         """Sets `has_succeeded` on each step without a record whose success a started downstream required."""

@@ -172,7 +172,8 @@ class AnyCommand(AnyOrder):
         due_ms = self.node.now_ms + 500
         command = create_command(roots, due_ms=due_ms, every_ms=7_000 if recurring else 0)
         command.profiles.append(profile(dependency_rule=how).SerializeToString(deterministic=True))
-        for upstreams in (range(roots), range(roots), (roots, roots + 1)):
+        last = range(roots) if how == job_pb2.DEPENDENCY_RULE_ANY_FAILED else (roots, roots + 1)
+        for upstreams in (range(roots), range(roots), last):
             command.jobs.add(profile=1, upstream_positions=upstreams)
         command.nodes.extend(f"n{number}" for number in range(len(command.jobs)))
         self.node.do(command)

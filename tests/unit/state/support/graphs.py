@@ -1,5 +1,6 @@
 """Builds dependency graphs of jobs, and runs them on a test node."""
 
+import random
 from collections.abc import Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
@@ -11,7 +12,17 @@ from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import MINUTE_MS, SUCCEEDED, Node, profile
 
-ALL_SUCCESS, ALL_DONE, ANY_SUCCESS, NONE_FAILED = Rule
+ALL_SUCCESS, ALL_DONE, ANY_SUCCESS, NONE_FAILED, ANY_FAILED = Rule
+
+
+def random_rules(rng: random.Random, upstreams: Sequence[Sequence[int]]) -> dict[int, Rule]:
+    """Draws a rule for each job that has upstreams. Only a job without downstreams may be an error step."""
+    inner = {position for positions in upstreams for position in positions}
+    return {
+        at: rng.choice([rule for rule in Rule if rule != ANY_FAILED or at not in inner])
+        for at, positions in enumerate(upstreams)
+        if positions
+    }
 
 
 def graph_command(

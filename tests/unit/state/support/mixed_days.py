@@ -120,7 +120,8 @@ class MixedDay:
         command = create_command(2, **self.timing(), queue="a")
         dependent = profile(dependency_rule=self.pick(*RULES), queue="b", handler=self.pick(*HANDLERS))
         command.profiles.append(dependent.SerializeToString(deterministic=True))
-        for upstreams in ((0, 1), (0, 2)):
+        is_error_step = dependent.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED
+        for upstreams in ((0, 1), (0,) if is_error_step else (0, 2)):
             command.jobs.add(profile=1, upstream_positions=upstreams)
         command.nodes.extend(f"n{number}" for number in range(len(command.jobs)))
         self.node.do(command)

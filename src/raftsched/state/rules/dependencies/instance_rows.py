@@ -10,6 +10,7 @@ lists instances that count towards the bound, but are older than the point that 
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.model.dag import Rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -31,6 +32,10 @@ class DependentJob:
     job_key: bytes
     job_row: bytes
     wait: Wait
+
+    @property
+    def is_error_step(self) -> bool:
+        return self.wait.rule == Rule.ANY_FAILED
 
 
 def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
@@ -102,6 +107,8 @@ def record_skipped(context: ApplyContext, job: DependentJob, instance_ms: int, r
     key = job.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
+    if reason == UPSTREAM and job.is_error_step:
+        reason = execution_pb2.SKIP_REASON_NOT_NEEDED
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
     expiry.on_range_skipped(context, job.job_key, instance_ms)
     if counts_of(context, job, keys.pack_id(instance_ms)).revived:

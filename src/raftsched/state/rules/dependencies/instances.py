@@ -5,6 +5,10 @@ upstream counts in every instance. An instance starts as OPEN. It becomes FIRED 
 when the rule is met, and UNMET when the rule can no longer be met. A successful replay of an upstream's dead letter
 *revives* an UNMET instance.
 
+For an *error step* (the rule ANY_FAILED), an unmet rule is the healthy outcome. A recurring error step then skips the
+tick for good, so that its instances do not accumulate. A one-off is stored as UPSTREAM_FAILED, which gives it the same
+pause, cancel and retention, but users see that state as NOT_NEEDED. An error step has no downstreams.
+
 This is the reference path; `work_queue` calls it for one downstream at a time. Functions return the *steps* that they
 took, a measure of work by which `work_queue` bounds each log entry.
 """
@@ -315,8 +319,6 @@ def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
         is_resumed = not job.wait.recurring and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
         is_change = state.state != InstanceState.UNMET or is_resumed
         if is_change and not is_paused and not _is_suppressed(context, job, counts):
-            state.state = InstanceState.UNMET
-            save(context, job, instance_ms, state)
             _record_unmet(context, job, instance_ms, state)
         return
     if state.state == InstanceState.UNMET:
@@ -356,7 +358,7 @@ def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: In
 def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, execution: int) -> None:
     """Records the instance as FIRED.
 
-    `execution` is 0 if the overlap policy skipped the occurrence. The job's downstreams are then notified of the skip.
+    `execution` is 0 if the occurrence was skipped. The job's downstreams are then notified of the skip.
     """
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, job, instance_ms, state)
@@ -373,6 +375,12 @@ def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, stat
 
 def _record_unmet(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Records that the instance's rule cannot be met, and propagates that to the downstreams as a failure."""
+    if job.is_error_step and job.wait.recurring:
+        record_skipped(context, job, instance_ms)
+        _note_start(context, job, instance_ms, state, 0)
+        return
+    state.state = InstanceState.UNMET
+    save(context, job, instance_ms, state)
     if job.wait.recurring:
         record_skipped(context, job, instance_ms)
     else:
@@ -391,7 +399,8 @@ def _revive(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
 
 def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None:
     if state == rows.JOB_UPSTREAM_FAILED != job.job_row[rows.JOB_STATE]:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, job.job_key, job.job_row)
+        event = event_pb2.EVENT_TYPE_JOB_NOT_NEEDED if job.is_error_step else event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED
+        context.feed.job(event, job.job_key, job.job_row)
         expiry.on_upstream_failed(context, job.job_key, job.job_row)
     elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.job_key, job.job_row)

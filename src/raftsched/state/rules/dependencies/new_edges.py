@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.dag import Rule, topological_order
+from raftsched.model.dag import Rule, check_upstream_rule, topological_order
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
@@ -28,6 +28,7 @@ from raftsched.store.jobs.dependency_rows import (
 )
 
 _RULES = frozenset(map(int, Rule))
+_RULES_BEFORE_LEVEL_4 = _RULES - {Rule.ANY_FAILED}
 OUTCOMES: dict[int, Ended] = {
     ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
     ExecutionState.DEAD_LETTER: Ended.FAILED,
@@ -79,10 +80,11 @@ def check(
     of_profile = [profile.dependency_rule for profile in profiles]
     if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in command.jobs):
         return None
+    known_rules = _RULES if context.level >= levels.LEVEL_4 else _RULES_BEFORE_LEVEL_4
     for number, job in enumerate(command.jobs):
         rule = of_profile[job.profile]
         if rule or job.upstreams or job.upstream_positions:
-            if rule not in _RULES or not (job.upstreams or job.upstream_positions) or job.schedule:
+            if rule not in known_rules or not (job.upstreams or job.upstream_positions) or job.schedule:
                 raise InvalidField(
                     "needs a valid rule and at least one upstream, and cannot be combined with a schedule",
                     field=f"jobs[{number}].dependencies",
@@ -170,6 +172,8 @@ def _edges(
                 field=f"{where}.job_ids",
                 limit=str(limits.UPSTREAMS_MAX_COUNT),
             )
+        for position in positions:
+            check_upstream_rule(rules.get(position, 0), f"{where}.upstream_positions")
         outside[number], inside[number] = ids, positions
         total += len(ids) + len(positions)
     if total > limits.EDGES_MAX_COUNT:
@@ -197,6 +201,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
                 raise JobNotFound(
                     field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
                 )
+    _refuse_error_steps(context, outside, wanted)
     edge_kinds = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
     fired: dict[bytes, bytes] = {}
     for job_key, job_row in found.items():
@@ -217,6 +222,13 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
         if ended is not None:
             upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams
+
+
+def _refuse_error_steps(context: ApplyContext, outside: dict[int, list[bytes]], upstreams: list[bytes]) -> None:
+    rules = {key: Wait.unpack(wait).rule for key, wait in context.writer.get_many(context.tables.waits, upstreams)}
+    for number, of_job in outside.items() if Rule.ANY_FAILED in rules.values() else ():
+        for place, job_key in enumerate(of_job):
+            check_upstream_rule(rules.get(job_key, 0), f"jobs[{number}].dependencies.job_ids[{place}]")
 
 
 def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:

@@ -208,9 +208,10 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
     `head` is the fixed-size start of the job's Wait row (its rule and upstreams), and `wait_bytes` is that row's
     length. `by_tick` is true if the caller handles recurring jobs, and false if one-offs. The result is 0 if the job is
     of the other kind, mixes recurring and one-off upstreams, or has a recurring upstream that will not run again.
+    It is also 0 for an error step, which no success starts.
     """
     wait = Wait.unpack(head.ljust(wait_bytes))
-    if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):
+    if wait.recurring != by_tick or wait.gone or (by_tick and wait.once) or wait.rule == Rule.ANY_FAILED:
         return 0
     return (
         1 if evaluate_rule(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total

@@ -1,14 +1,15 @@
 """Lists the upstreams of leased executions, for the message to the worker.
 
 For each upstream the worker gets the step name, the outcome, and the id of the execution whose result the handler may
-fetch.
+fetch. For a dead letter it also gets the error.
 """
 
 from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.queries.failures import failure_of
 from raftsched.state.results import Upstream
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
@@ -17,6 +18,8 @@ from raftsched.v1 import worker_pb2
 MAX_AT_ONCE = 5_000
 # The estimated size of one upstream in a message to a worker, its step name included.
 BYTES_EACH = 64
+# The errors in one lease share this many bytes equally, so they are truncated only if there are hundreds.
+_ERRORS_MAX_BYTES = 1 << 20
 
 _WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))
 _UNFINISHED = pack_outcome(Ended.NONE, 0)
@@ -69,4 +72,17 @@ def of_executions(context: ApplyContext, taken: ExecutionBatch) -> list[tuple[in
             name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
             found.append(Upstream(name.decode() if name else "", job, execution, state))
         listed.append((ids[at], found))
+    _add_errors(context, [one for _, found in listed for one in found if one.state == worker_pb2.UPSTREAM_STATE_FAILED])
     return listed
+
+
+def _add_errors(context: ApplyContext, failed: Sequence[Upstream]) -> None:
+    """Sets the error of each upstream whose dead letter is still stored."""
+    errors: dict[int, tuple[str, str]] = {}
+    for execution in {upstream.execution for upstream in failed}:
+        execution_row = context.executions.get(keys.pack_id(execution))
+        if execution_row and (failure := failure_of(context.writer.view(), execution, execution_row)):
+            error = execution_row[rows.EXECUTION_ERROR][: _ERRORS_MAX_BYTES // len(failed)]
+            errors[execution] = error.decode(errors="ignore"), failure.error_class
+    for upstream in failed:
+        upstream.error, upstream.error_class = errors.get(upstream.execution, ("", ""))

@@ -8,13 +8,12 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.dag import Rule
 from raftsched.state.rules.dependencies import kept_instances, recurring_successes, work_queue
 from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Instance, Outcome
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.costs import count_calls
-from tests.unit.state.support.graphs import Graph
+from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import MINUTE_MS, Node, replayed
 
 DIAMOND = [[], [0], [0], [1, 2], [3]]
@@ -46,9 +45,11 @@ def visible(node: Node) -> list[object]:
 def history(node: Node, seed: int) -> list[object]:
     chance, graphs, seen = random.Random(seed), Graph(node), []
     for number in range(12):
+        upstreams = [chance.sample(range(at), chance.randint(at > 1, min(at, 3))) for at in range(5)]
         graphs.create(
-            [chance.sample(range(at), chance.randint(at > 1, min(at, 3))) for at in range(5)],
-            rules={at: chance.choice(list(Rule)) for at in range(5)},
+            upstreams,
+            # Any job of the first graph may get a downstream later.
+            rules=random_rules(chance, upstreams if number else [*upstreams, range(5)]),
             outside={4: [chance.randint(1, 5)]} if number > 9 else None,
             every_ms=chance.choice((0, MINUTE_MS)),
             overlap=chance.choice(OVERLAPS),

@@ -4,13 +4,12 @@ import random
 
 import pytest
 
-from raftsched.model.dag import Rule
 from raftsched.state.queries.workflow_runs import UNFINISHED
 from raftsched.state.queries.workflow_runs import Graph as Runs
 from raftsched.store import keys
 from raftsched.store.jobs.dependency_rows import Instance, InstanceState
 from raftsched.v1 import job_pb2
-from tests.unit.state.support.graphs import ALL_DONE, Graph
+from tests.unit.state.support.graphs import ALL_DONE, Graph, random_rules
 from tests.unit.state.support.machines import MINUTE_MS, Node
 from tests.unit.state.support.series import ALLOW, pause, resume
 
@@ -19,7 +18,7 @@ from tests.unit.state.support.series import ALLOW, pause, resume
 def test_no_instance_waits_once_all_roots_have_run_or_skipped(node: Node, seed: int) -> None:
     rng, world = random.Random(seed), Graph(node)
     upstreams = [[] if at < 3 else rng.sample(range(at), rng.randrange(1, 4)) for at in range(10)]
-    rules = {at: rng.choice(list(Rule)) for at in range(10)}
+    rules = random_rules(rng, upstreams)
     jobs = world.create(upstreams, rules=rules, every_ms=MINUTE_MS, names=[f"n{at}" for at in range(10)])
     for _ in range(12):
         rng.choice((pause, resume))(world, rng.choice(jobs[:3]))

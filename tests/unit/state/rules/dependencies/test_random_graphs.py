@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.store import id_columns, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.unit.state.support.graphs import Graph
+from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, PENDING, SUCCEEDED, Node
 
 S, F, K = "succeeded", "failed", "skipped"
@@ -75,7 +75,7 @@ def random_graph(rng: random.Random, count: int, shape: str) -> tuple[list[list[
         else:
             few = rng.randrange(4) if rng.random() < 0.8 else rng.randrange(40)
             upstreams.append(rng.sample(range(number), min(number, few)))
-    rules = {number: rng.choice(list(Rule)) for number, of_node in enumerate(upstreams) if of_node}
+    rules = random_rules(rng, upstreams)
     return upstreams, rules
 
 
@@ -231,7 +231,7 @@ def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed
     rng = random.Random(seed)
     roots = rng.randrange(1, 4)
     upstreams = [[] if at < roots else rng.sample(range(at), min(at, rng.randrange(1, 4))) for at in range(count)]
-    rules = {number: rng.choice(list(Rule)) for number, of_node in enumerate(upstreams) if of_node}
+    rules = random_rules(rng, upstreams)
     # A root is recurring or a one-off at random. Any other job is recurring if one of its upstreams is.
     recurring = [rng.random() < 0.7 for _ in range(roots)] + [False] * (count - roots)
     for number in range(roots, count):

@@ -8,7 +8,6 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.dag import Rule
 from raftsched.model.limits import DAY_MS, YEAR_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Done, JobChanged
@@ -16,7 +15,7 @@ from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
-from tests.unit.state.support.graphs import Graph
+from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import MINUTE_MS, Node, replayed
 from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes, succeed_all
 from tests.unit.state.support.updates import update
@@ -51,8 +50,8 @@ class Trial:
         if kind == 0 or not jobs:
             node.create(due_ms=node.now_ms, every_ms=rng.choice((0, MINUTE_MS)), **self.settings())
         elif kind == 1:
-            rules = {2: rng.choice(list(Rule)), 3: rng.choice(list(Rule))}
-            self.graph.create([[], [], [1], [0, 2]], rules=rules, every_ms=rng.choice((0, 0, MINUTE_MS)))
+            upstreams = [[], [], [1], [0, 2]]
+            self.graph.create(upstreams, rules=random_rules(rng, upstreams), every_ms=rng.choice((0, 0, MINUTE_MS)))
         elif kind in (2, 3):
             command = rng.choice((command_pb2.CancelJob, command_pb2.DeleteJob, command_pb2.TriggerJob))
             node.do(command(job=rng.choice(jobs)))

@@ -1,0 +1,62 @@
+"""The handle of a sent task: its state, progress and cancel, and its use in `depends_on`."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from raftsched.client import DependencyRule, InvalidField, JobFinished, JobNotFound, Worker, current_context
+from raftsched.testing import Cluster
+
+app = Worker(["127.0.0.1:1"])
+
+
+@app.task
+def count() -> int:
+    current_context().progress(3, total=4)
+    return len(current_context().upstreams)
+
+
+@app.task
+def cancel_itself() -> bool:
+    context = current_context()
+    cancel_itself.sent(context.job_id).cancel()
+    return app.client.get_execution(context.execution_id).cancel_requested
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with Cluster(app) as cluster:
+        yield cluster
+
+
+async def test_a_handle_follows_and_cancels_its_job(cluster: Cluster) -> None:
+    sent, later = await count.asend(), await count.using(delay=60).asend()
+    assert (await later.astate(), await later.aprogress()) == ("SCHEDULED", None)
+    await cluster.arun_until_idle()
+    assert (await sent.astate(), (await sent.aprogress()).value) == ("SUCCEEDED", 3)
+    with pytest.raises(JobFinished):
+        await sent.acancel()
+    with pytest.raises(JobNotFound):
+        await cancel_itself.sent(later.job_id).acancel()
+    await later.acancel()
+    await later.acancel()
+    assert await later.astate() == "CANCELLED"
+
+
+def test_a_handle_asks_a_running_handler_to_stop(cluster: Cluster) -> None:
+    sent = cancel_itself.send()
+    cluster.run_until_idle()
+    assert (sent.result(), sent.state(), sent.progress()) == (True, "SUCCEEDED", None)
+
+
+@pytest.mark.parametrize("width", [0, 2])
+def test_depends_on_takes_any_number_of_handles(cluster: Cluster, width: int) -> None:
+    last = count.using(depends_on=[count.send() for _ in range(width)], rule=DependencyRule.ALL_DONE).send()
+    cluster.run_until_idle()
+    assert last.result() == width
+
+
+@pytest.mark.parametrize("rule", [DependencyRule.ANY_SUCCESS, DependencyRule.ANY_FAILED])
+def test_a_rule_that_needs_an_upstream_refuses_an_empty_list(rule: DependencyRule) -> None:
+    with pytest.raises(InvalidField, match="depends_on is empty"):
+        count.using(depends_on=[], rule=rule)
