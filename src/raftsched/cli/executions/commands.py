@@ -14,6 +14,7 @@ from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.parsing.values import WholeNumber
+from raftsched.cli.printing.children import family_facts
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import escape_controls, local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
@@ -144,12 +145,13 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("handler", found.handler),
         ("state", found.state),
         ("waits", found.wait_reason),
+        *family_facts(found),
         ("progress", found.progress and progress_text(found.progress)),
         ("cancel requested", "yes" if found.cancel_requested else None),
         ("cause", found.cause),
         ("scheduled for", found.scheduled_for),
         ("fired", found.fire_time),
-        ("runs again", found.retry_time),
+        ("wait times out" if found.waiting else "runs again", found.retry_time),
         ("started", found.start_time),
         ("ended", found.end_time),
         ("attempt", found.attempt),

@@ -16,6 +16,7 @@ from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
 from raftsched.cli.parsing.values import NON_EMPTY, PAIR, WholeNumber, enum_choice
+from raftsched.cli.printing.children import family_facts
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
@@ -142,7 +143,8 @@ def cancel(
 ) -> None:
     """Cancel a job, so that it never runs again.
 
-    The command is refused while an execution of the job is running. Repeating the command is harmless.
+    The command is refused while an execution of the job is running, unless that execution has spawned children.
+    Cancelling a parent cancels all its descendants. Repeating the command is harmless.
 
     With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
     bulk`.
@@ -224,6 +226,7 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("labels", job.labels),
         ("paused", job.pause_time),
         ("waits", job.wait_reason),
+        *family_facts(job),
         ("pause note", job.pause_note),
         ("registered", job.create_time),
         ("cancelled", job.cancel_time),

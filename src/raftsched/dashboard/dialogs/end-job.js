@@ -1,5 +1,5 @@
 // The dialog that cancels or deletes a job. The cluster rejects both while an execution of the job is running, so the
-// dialog offers to cancel that execution first.
+// dialog offers to cancel that execution first. Only a parent can be cancelled while it runs.
 
 import { change } from "../api/change.js";
 import { h } from "../lib/dom.js";
@@ -14,7 +14,7 @@ import { confirmationDialog } from "./final.js";
 /** @param {"Cancel" | "Delete"} verb @param {Api.Job} job @param {string} effect @param {() => Promise<unknown>} submit */
 export function endJob(verb, job, effect, submit) {
   const confirmation = confirmationDialog(verb, jobName(job), effect, submit);
-  const running = () => unfinishedExecutions(job).data?.items.find(({ status }) => status === "RUNNING");
+  const running = () => unfinishedExecutions(job).data?.items.find(({ status, children }) => status === "RUNNING" && !(children && verb === "Cancel"));
   const body = () => {
     const run = running();
     return [confirmation.body(), run && offer(run, job, verb)];

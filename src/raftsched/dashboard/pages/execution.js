@@ -3,11 +3,13 @@
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { irreversibleAction } from "../dialogs/final.js";
+import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
 import { navigate } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
+import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
 import { explainExecution } from "../panels/explanation.js";
 import { progress } from "../panels/progress.js";
 import { isWaiting, retryExecution } from "../panels/retries.js";
@@ -30,12 +32,12 @@ export function executionPage(execution_id) {
       heading(title, {
         parent: [link("Jobs", "jobs"), "/", jobLink(run)],
         badge: badge(executionStatus(run)),
-        detail: graphLink(run, "Show this tick in the graph"),
+        detail: graphLink(run, "Show this tick in the graph") || parentLink(run),
         actions: actions(run, job.data),
       }),
       explainExecution(execution_id),
       columns(
-        [progress(run), attempts(run)],
+        [progress(run), childrenCard(run, execution_id), attempts(run)],
         [
           run.status === "SUCCEEDED" &&
             loaded(
@@ -61,7 +63,7 @@ function details(run) {
       "Scheduled for": at(run.scheduled_for),
       Fired: at(run.fire_time),
       Ended: run.end_time && at(run.end_time),
-      "Next attempt": run.retry_time && at(run.retry_time),
+      [run.waiting ? "Wait times out" : "Next attempt"]: run.retry_time && at(run.retry_time),
       "Started by": words(run.cause ?? ""),
       Handler: link(run.handler, "runs", { handler: run.handler }),
       Queue: queueLink(run.queue),
@@ -80,8 +82,9 @@ function actions(run, job) {
   const name = `execution ${execution_id}`;
   if (!["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "")) {
     return [
+      signalAction(run),
       isWaiting(run) && action("Retry now", "RetryExecution", () => retryExecution(run), { variant: "primary" }),
-      irreversibleAction("Cancel", "CancelExecution", name, "A running handler is asked to stop.", () =>
+      irreversibleAction("Cancel", "CancelExecution", name, withDescendants(run, "A running handler is asked to stop."), () =>
         change("POST /api/executions/{execution_id}:cancel", { execution_id }),
       ),
     ];
@@ -98,7 +101,7 @@ function actions(run, job) {
     isUnresolved && action("Replay", "ReplayDeadLetters", () => replay(false), { variant: "primary" }),
     isUnresolved && run.progress && action("Replay from its progress", "ReplayDeadLetters", () => replay(true)),
     job &&
-      job.status !== "CANCELLED" &&
+      job.status !== "CANCELLED" && !job.parent &&
       action(
         isUnresolved ? "Run with another payload" : "Run again",
         hasOwnPayload || isUnresolved ? WITH_PAYLOAD : "TriggerJob",

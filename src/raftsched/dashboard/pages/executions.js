@@ -23,13 +23,14 @@ const STATUSES = {
 const CHOICES = { "": "Any status", ...Object.fromEntries(Object.keys(STATUSES).map((key) => [key, words(key)])) };
 
 export function executionsPage() {
-  const { q, namespace, handler, queue, cause, cursor } = route().query;
+  const { q, namespace, handler, queue, cause, parent, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
     ...byName(),
     namespace,
     handler,
     queue,
+    parent_job_id: parent,
     failure_group: cause,
     since: since(),
     statuses: kind ? STATUSES[kind] : undefined,
@@ -51,6 +52,7 @@ export function executionsPage() {
       exactFilter("queue"),
       exactFilter("namespace"),
       chip("cause"),
+      chip("parent"),
     ),
     bulkProgress(),
     id && link(`Open execution ${id}`, `runs/${id}`),

@@ -5,10 +5,12 @@ import { read } from "../api/readings.js";
 import { openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
 import { openPauseDialog } from "../dialogs/pause.js";
+import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog } from "../dialogs/trigger.js";
 import { navigate, route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
 import { backfills, hasRunningBackfill } from "../panels/backfills.js";
+import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
 import { comingTicks } from "../panels/coming-ticks.js";
 import { explainJob } from "../panels/explanation.js";
 import { hasQueuedRun, occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
@@ -40,13 +42,14 @@ export function jobPage(id) {
       heading(jobName(job), {
         parent: link("Jobs", "jobs"),
         badge: badge(job.status),
-        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`, job.step && [" · ", graphLink(job)]],
+        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`, job.step && [" · ", graphLink(job)], job.parent && [" · ", parentLink(job)]],
         actions: actions(job),
       }),
       explainJob(job_id),
       occurrenceRibbon(job),
       columns(
         [
+          childrenCard(job, job.last_execution_id),
           occurrenceHistory(job),
           recurs && STILL_TO_RUN.includes(job.status ?? "") && comingTicks(job),
           recurs && backfills(job),
@@ -76,14 +79,15 @@ function actions(job) {
   const hasPendingRuns = isCompleted && (isPaused || hasQueuedRun(job) || hasRunningBackfill(job));
   return [
     retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
-    status !== "CANCELLED" &&
-      action("Run now", "TriggerJob", () => openTriggerDialog(job), { variant: retries ? undefined : "primary" }),
+    unfinished.length === 1 && signalAction(unfinished[0]),
+    status !== "CANCELLED" && !job.parent &&
+      action("Run now", "TriggerJob", () => openTriggerDialog(job), { variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary" }),
     status === "PAUSED" || isPaused
       ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
       : (isOpen || hasPendingRuns) && action("Pause", "PauseJob", pause),
     isOpen && action("Edit", "UpdateJob", () => openEditDialog(job)),
     (isOpen || status === "ACTIVE" || hasPendingRuns || (isCompleted && unfinished.length > 0)) &&
-      endJob("Cancel", job, "The job never runs again, and its history stays.", () =>
+      endJob("Cancel", job, withDescendants(job, "The job never runs again, and its history stays."), () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),
       ),
     endJob("Delete", job, "The job and its history are removed.", async () => {

@@ -10,6 +10,7 @@ import { count } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
+import { parentLink } from "../panels/children.js";
 import { byName, chip, chosen, exactFilter, filter, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
@@ -46,7 +47,7 @@ export const NO_JOBS = empty(
 );
 
 export function jobsPage() {
-  const { q, namespace, handler, queue, label, cursor } = route().query;
+  const { q, namespace, handler, queue, label, parent, cursor } = route().query;
   const outcome = chosen("outcome", OUTCOMES);
   const where = {
     ...byName(),
@@ -54,6 +55,7 @@ export function jobsPage() {
     namespace,
     handler,
     queue,
+    parent_job_id: parent,
     status: chosen("status", STATUSES),
     last_outcomes: outcome && [outcome],
   };
@@ -93,6 +95,7 @@ export function jobsPage() {
       filter("Order", "order", { choices: ORDERS }),
       chip("queue"),
       chip("label"),
+      chip("parent"),
     ),
     bulkProgress(),
     id && link(`Open job ${id}`, `jobs/${id}`),
@@ -132,6 +135,7 @@ function jobTable(jobs) {
         twoLines(link(jobName(job), `jobs/${job.job_id}`), [
           inNamespace(job.namespace, job.name || job.step ? job.handler : `in ${job.queue}`),
           job.step && [" · ", graphLink(job)],
+          job.parent && [" · ", parentLink(job)],
         ]),
     ],
     ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],

@@ -9,7 +9,7 @@ import { showToast } from "../ui/toast.js";
 const SEARCH_EVERY_MS = 3000;
 
 /** @param {Api.Execution} run */
-export const isWaiting = ({ status }) => status === "FAILED" || status === "SNOOZED";
+export const isWaiting = ({ status, waiting }) => status === "FAILED" || (status === "SNOOZED" && !waiting);
 
 /** @param {Api.Job} job */
 export const unfinishedExecutions = ({ job_id }) =>

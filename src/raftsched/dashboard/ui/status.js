@@ -18,6 +18,8 @@ const LOOKS = {
   PENDING: ["busy", "clock", "Waiting"],
   QUEUED: ["busy", "clock"],
   SNOOZED: ["busy", "clock"],
+  AWAITS_CHILDREN: ["busy", "clock"],
+  AWAITS_SIGNAL: ["busy", "clock"],
   JOINING: ["busy", "clock"],
   BEHIND: ["warn", "clock"],
   RETRYING: ["warn", "retry"],
@@ -73,9 +75,10 @@ export function badge(status) {
 
 /**
  * Returns the status to display for an execution. In the API, FAILED means that another attempt will follow.
- * @param {{status: string | null, attempt: number}} execution
+ * @param {{status: string | null, attempt: number, waiting?: Api.Waiting | null}} execution
  */
-export function executionStatus({ status, attempt }) {
+export function executionStatus({ status, attempt, waiting }) {
+  if (waiting) return waiting.signal ? "AWAITS_SIGNAL" : "AWAITS_CHILDREN";
   if (status === "FAILED") return "RETRYING";
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
 }
