@@ -2,7 +2,7 @@
 
 import asyncio
 
-from raftsched.client import Context, Worker
+from raftsched.client import Context, JobSpec, RetryPolicy, Worker
 
 # The worker's command line replaces this placeholder address.
 app = Worker(["127.0.0.1:1"])
@@ -48,3 +48,16 @@ async def import_stock(context: Context) -> dict[str, int]:
     print("<b>row 60</b> is \x1b[31mbroken")
     context.progress(60, total=120, message="<i>importing</i>")
     raise ValueError("bad row")
+
+
+@app.handler("orders.fulfil")
+async def fulfil(context: Context) -> None:
+    """Has a child that succeeds, one that fails, and one that waits for a signal."""
+    broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))
+    await context.spawn_async([JobSpec("warehouse.step"), broken, JobSpec("orders.approve")])
+    await context.wait_async()
+
+
+@app.handler("orders.approve")
+async def approve(context: Context) -> object:
+    return await context.wait_async(signal="approved", timeout=3600)

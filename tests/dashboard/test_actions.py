@@ -364,3 +364,26 @@ def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, na
     visitor.press(f"Delete {name}")
     visitor.confirm("Yes, delete")
     expect(visitor.row(name)).to_have_count(0)
+
+
+@mainly_on_a_phone
+def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.wait_for_highest_level()
+    parent = shop.job(name, "orders.fulfil")
+    run = shop.run_of(parent, "SNOOZED")
+    visitor.open(shop.url, f"jobs/{parent}")
+    visitor.sees("2 of 3 ended; 1 failed", "column weight is missing", within=visitor.card("Children"))
+    expect(visitor.main.get_by_role("button", name="Retry now")).to_have_count(0)
+    visitor.check_accessibility()
+    visitor.main.get_by_role("link", name="All children").click()
+    expect(visitor.main.get_by_role("button", name=f"Parent: {parent}")).to_be_visible()
+    expect(visitor.main.locator("tbody tr")).to_have_count(3)
+    visitor.main.get_by_role("link", name="orders.approve").click()
+    visitor.press("Send signal")
+    visitor.fill("Value", f'{{"order": {LARGE}}}')
+    visitor.confirm("Send")
+    visitor.main.get_by_role("link", name=f"Child of job {parent}").click()
+    visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Children"))
+    _, failed, approved = shop.get(f"executions/{run}/children?with_results=true")["items"]
+    assert approved["result"] == {"order": LARGE}
+    shop.call("POST", "dead-letter:discard", execution_ids=[failed["execution_id"]])

@@ -53,7 +53,8 @@ const (
 	EventType_EVENT_TYPE_JOB_SKIPPED         EventType = 27
 	EventType_EVENT_TYPE_JOB_UPSTREAM_FAILED EventType = 28
 	// An UPSTREAM_FAILED job waits for its upstreams again. Sent from cluster level 3 on.
-	EventType_EVENT_TYPE_JOB_BLOCKED EventType = 29
+	EventType_EVENT_TYPE_JOB_BLOCKED    EventType = 29
+	EventType_EVENT_TYPE_JOB_NOT_NEEDED EventType = 30
 	// An alert or a cluster alarm was raised, or resolved.
 	EventType_EVENT_TYPE_ALERT_RAISED   EventType = 40
 	EventType_EVENT_TYPE_ALERT_RESOLVED EventType = 41
@@ -83,6 +84,7 @@ var (
 		27: "EVENT_TYPE_JOB_SKIPPED",
 		28: "EVENT_TYPE_JOB_UPSTREAM_FAILED",
 		29: "EVENT_TYPE_JOB_BLOCKED",
+		30: "EVENT_TYPE_JOB_NOT_NEEDED",
 		40: "EVENT_TYPE_ALERT_RAISED",
 		41: "EVENT_TYPE_ALERT_RESOLVED",
 	}
@@ -108,6 +110,7 @@ var (
 		"EVENT_TYPE_JOB_SKIPPED":           27,
 		"EVENT_TYPE_JOB_UPSTREAM_FAILED":   28,
 		"EVENT_TYPE_JOB_BLOCKED":           29,
+		"EVENT_TYPE_JOB_NOT_NEEDED":        30,
 		"EVENT_TYPE_ALERT_RAISED":          40,
 		"EVENT_TYPE_ALERT_RESOLVED":        41,
 	}
@@ -579,7 +582,7 @@ const file_raftsched_v1_event_proto_rawDesc = "" +
 	"\f_after_index\"X\n" +
 	"\x13WatchEventsResponse\x12+\n" +
 	"\x06events\x18\x01 \x03(\v2\x13.raftsched.v1.EventR\x06events\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index*\xe3\x05\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index*\x82\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cEVENT_TYPE_EXECUTION_PENDING\x10\x01\x12\x1f\n" +
@@ -601,7 +604,8 @@ const file_raftsched_v1_event_proto_rawDesc = "" +
 	"\x16EVENT_TYPE_JOB_DELETED\x10\x1a\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_SKIPPED\x10\x1b\x12\"\n" +
 	"\x1eEVENT_TYPE_JOB_UPSTREAM_FAILED\x10\x1c\x12\x1a\n" +
-	"\x16EVENT_TYPE_JOB_BLOCKED\x10\x1d\x12\x1b\n" +
+	"\x16EVENT_TYPE_JOB_BLOCKED\x10\x1d\x12\x1d\n" +
+	"\x19EVENT_TYPE_JOB_NOT_NEEDED\x10\x1e\x12\x1b\n" +
 	"\x17EVENT_TYPE_ALERT_RAISED\x10(\x12\x1d\n" +
 	"\x19EVENT_TYPE_ALERT_RESOLVED\x10)2d\n" +
 	"\fEventService\x12T\n" +

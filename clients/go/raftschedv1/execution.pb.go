@@ -224,6 +224,8 @@ const (
 	SkipReason_SKIP_REASON_UPDATED SkipReason = 7
 	// The job's dependency rule could not be met, or an upstream had no execution for that time.
 	SkipReason_SKIP_REASON_UPSTREAM SkipReason = 8
+	// The job has the rule ANY_FAILED, and no upstream failed for that time.
+	SkipReason_SKIP_REASON_NOT_NEEDED SkipReason = 9
 )
 
 // Enum value maps for SkipReason.
@@ -238,6 +240,7 @@ var (
 		6: "SKIP_REASON_CALENDAR",
 		7: "SKIP_REASON_UPDATED",
 		8: "SKIP_REASON_UPSTREAM",
+		9: "SKIP_REASON_NOT_NEEDED",
 	}
 	SkipReason_value = map[string]int32{
 		"SKIP_REASON_UNSPECIFIED":    0,
@@ -249,6 +252,7 @@ var (
 		"SKIP_REASON_CALENDAR":       6,
 		"SKIP_REASON_UPDATED":        7,
 		"SKIP_REASON_UPSTREAM":       8,
+		"SKIP_REASON_NOT_NEEDED":     9,
 	}
 )
 
@@ -3377,7 +3381,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x16ATTEMPT_OUTCOME_FAILED\x10\x02\x12\x1e\n" +
 	"\x1aATTEMPT_OUTCOME_LEASE_LOST\x10\x03\x12\x1d\n" +
 	"\x19ATTEMPT_OUTCOME_TIMED_OUT\x10\x04\x12\x1b\n" +
-	"\x17ATTEMPT_OUTCOME_SNOOZED\x10\x05*\xfc\x01\n" +
+	"\x17ATTEMPT_OUTCOME_SNOOZED\x10\x05*\x98\x02\n" +
 	"\n" +
 	"SkipReason\x12\x1b\n" +
 	"\x17SKIP_REASON_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -3388,7 +3392,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x1aSKIP_REASON_START_DEADLINE\x10\x05\x12\x18\n" +
 	"\x14SKIP_REASON_CALENDAR\x10\x06\x12\x17\n" +
 	"\x13SKIP_REASON_UPDATED\x10\a\x12\x18\n" +
-	"\x14SKIP_REASON_UPSTREAM\x10\b*\xa0\x01\n" +
+	"\x14SKIP_REASON_UPSTREAM\x10\b\x12\x1a\n" +
+	"\x16SKIP_REASON_NOT_NEEDED\x10\t*\xa0\x01\n" +
 	"\x0eResultEncoding\x12\x1f\n" +
 	"\x1bRESULT_ENCODING_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15RESULT_ENCODING_BYTES\x10\x01\x12\x18\n" +

@@ -81,6 +81,8 @@ const (
 	ExplainReason_EXPLAIN_REASON_COMPLETED           ExplainReason = 46
 	ExplainReason_EXPLAIN_REASON_UPSTREAM_UNFINISHED ExplainReason = 47
 	ExplainReason_EXPLAIN_REASON_UPSTREAM_FAILED     ExplainReason = 48
+	// The job has the rule ANY_FAILED, and no upstream failed.
+	ExplainReason_EXPLAIN_REASON_NOT_NEEDED ExplainReason = 53
 	// An earlier run was unfinished, so the occurrence waits or was skipped.
 	ExplainReason_EXPLAIN_REASON_OVERLAP ExplainReason = 49
 	// The cluster was down or behind, and the catch-up policy skipped the occurrence.
@@ -136,6 +138,7 @@ var (
 		46: "EXPLAIN_REASON_COMPLETED",
 		47: "EXPLAIN_REASON_UPSTREAM_UNFINISHED",
 		48: "EXPLAIN_REASON_UPSTREAM_FAILED",
+		53: "EXPLAIN_REASON_NOT_NEEDED",
 		49: "EXPLAIN_REASON_OVERLAP",
 		50: "EXPLAIN_REASON_MISSED",
 		51: "EXPLAIN_REASON_START_DEADLINE",
@@ -181,6 +184,7 @@ var (
 		"EXPLAIN_REASON_COMPLETED":             46,
 		"EXPLAIN_REASON_UPSTREAM_UNFINISHED":   47,
 		"EXPLAIN_REASON_UPSTREAM_FAILED":       48,
+		"EXPLAIN_REASON_NOT_NEEDED":            53,
 		"EXPLAIN_REASON_OVERLAP":               49,
 		"EXPLAIN_REASON_MISSED":                50,
 		"EXPLAIN_REASON_START_DEADLINE":        51,
@@ -640,7 +644,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\x80\v\n" +
+	"errorClass*\x9f\v\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -674,7 +678,8 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"\x19EXPLAIN_REASON_JOB_PAUSED\x10-\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_COMPLETED\x10.\x12&\n" +
 	"\"EXPLAIN_REASON_UPSTREAM_UNFINISHED\x10/\x12\"\n" +
-	"\x1eEXPLAIN_REASON_UPSTREAM_FAILED\x100\x12\x1a\n" +
+	"\x1eEXPLAIN_REASON_UPSTREAM_FAILED\x100\x12\x1d\n" +
+	"\x19EXPLAIN_REASON_NOT_NEEDED\x105\x12\x1a\n" +
 	"\x16EXPLAIN_REASON_OVERLAP\x101\x12\x19\n" +
 	"\x15EXPLAIN_REASON_MISSED\x102\x12!\n" +
 	"\x1dEXPLAIN_REASON_START_DEADLINE\x103\x12#\n" +

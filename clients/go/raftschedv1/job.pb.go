@@ -256,8 +256,8 @@ const (
 	DependencyRule_DEPENDENCY_RULE_ANY_SUCCESS DependencyRule = 3
 	// Every upstream has succeeded or was skipped. The job does not run if an upstream fails.
 	DependencyRule_DEPENDENCY_RULE_NONE_FAILED DependencyRule = 4
-	// At least one upstream has failed. The job does not run if all upstreams end without a failure. Needs cluster level
-	// 4.
+	// At least one upstream has failed. The job does not run if all upstreams end without a failure. No job can depend on
+	// such an error step. Needs cluster level 4.
 	DependencyRule_DEPENDENCY_RULE_ANY_FAILED DependencyRule = 5
 )
 
@@ -504,21 +504,24 @@ const (
 	JobState_JOB_STATE_BLOCKED JobState = 8
 	// The job's rule cannot be met any more, unless an upstream's dead letter is replayed.
 	JobState_JOB_STATE_UPSTREAM_FAILED JobState = 9
+	// The job has the rule ANY_FAILED, and its upstreams have ended without a failure for it to handle.
+	JobState_JOB_STATE_NOT_NEEDED JobState = 10
 )
 
 // Enum value maps for JobState.
 var (
 	JobState_name = map[int32]string{
-		0: "JOB_STATE_UNSPECIFIED",
-		1: "JOB_STATE_SCHEDULED",
-		2: "JOB_STATE_ACTIVE",
-		3: "JOB_STATE_SUCCEEDED",
-		4: "JOB_STATE_DEAD_LETTER",
-		5: "JOB_STATE_CANCELLED",
-		6: "JOB_STATE_PAUSED",
-		7: "JOB_STATE_COMPLETED",
-		8: "JOB_STATE_BLOCKED",
-		9: "JOB_STATE_UPSTREAM_FAILED",
+		0:  "JOB_STATE_UNSPECIFIED",
+		1:  "JOB_STATE_SCHEDULED",
+		2:  "JOB_STATE_ACTIVE",
+		3:  "JOB_STATE_SUCCEEDED",
+		4:  "JOB_STATE_DEAD_LETTER",
+		5:  "JOB_STATE_CANCELLED",
+		6:  "JOB_STATE_PAUSED",
+		7:  "JOB_STATE_COMPLETED",
+		8:  "JOB_STATE_BLOCKED",
+		9:  "JOB_STATE_UPSTREAM_FAILED",
+		10: "JOB_STATE_NOT_NEEDED",
 	}
 	JobState_value = map[string]int32{
 		"JOB_STATE_UNSPECIFIED":     0,
@@ -531,6 +534,7 @@ var (
 		"JOB_STATE_COMPLETED":       7,
 		"JOB_STATE_BLOCKED":         8,
 		"JOB_STATE_UPSTREAM_FAILED": 9,
+		"JOB_STATE_NOT_NEEDED":      10,
 	}
 )
 
@@ -4558,7 +4562,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x1bCATCH_UP_POLICY_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CATCH_UP_POLICY_LATEST\x10\x01\x12\x17\n" +
 	"\x13CATCH_UP_POLICY_ALL\x10\x02\x12\x18\n" +
-	"\x14CATCH_UP_POLICY_NONE\x10\x03*\x86\x02\n" +
+	"\x14CATCH_UP_POLICY_NONE\x10\x03*\xa0\x02\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13JOB_STATE_SCHEDULED\x10\x01\x12\x14\n" +
@@ -4569,7 +4573,9 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x10JOB_STATE_PAUSED\x10\x06\x12\x17\n" +
 	"\x13JOB_STATE_COMPLETED\x10\a\x12\x15\n" +
 	"\x11JOB_STATE_BLOCKED\x10\b\x12\x1d\n" +
-	"\x19JOB_STATE_UPSTREAM_FAILED\x10\t*\x90\x02\n" +
+	"\x19JOB_STATE_UPSTREAM_FAILED\x10\t\x12\x18\n" +
+	"\x14JOB_STATE_NOT_NEEDED\x10\n" +
+	"*\x90\x02\n" +
 	"\n" +
 	"RunOutcome\x12\x1b\n" +
 	"\x17RUN_OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +

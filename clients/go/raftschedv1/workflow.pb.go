@@ -108,6 +108,8 @@ const (
 	RunState_RUN_STATE_PAUSED RunState = 10
 	// The run never reached the step, or the record has been removed.
 	RunState_RUN_STATE_NO_RECORD RunState = 11
+	// The step has the rule ANY_FAILED, and no upstream failed. The run can still succeed.
+	RunState_RUN_STATE_NOT_NEEDED RunState = 12
 )
 
 // Enum value maps for RunState.
@@ -125,6 +127,7 @@ var (
 		9:  "RUN_STATE_CANCELLED",
 		10: "RUN_STATE_PAUSED",
 		11: "RUN_STATE_NO_RECORD",
+		12: "RUN_STATE_NOT_NEEDED",
 	}
 	RunState_value = map[string]int32{
 		"RUN_STATE_UNSPECIFIED":     0,
@@ -139,6 +142,7 @@ var (
 		"RUN_STATE_CANCELLED":       9,
 		"RUN_STATE_PAUSED":          10,
 		"RUN_STATE_NO_RECORD":       11,
+		"RUN_STATE_NOT_NEEDED":      12,
 	}
 )
 
@@ -2149,7 +2153,7 @@ const file_raftsched_v1_workflow_proto_rawDesc = "" +
 	"\x15WORKFLOW_STATE_ACTIVE\x10\x02\x12\x19\n" +
 	"\x15WORKFLOW_STATE_PAUSED\x10\x03\x12\x1c\n" +
 	"\x18WORKFLOW_STATE_COMPLETED\x10\x04\x12\x1c\n" +
-	"\x18WORKFLOW_STATE_CANCELLED\x10\x05*\xaf\x02\n" +
+	"\x18WORKFLOW_STATE_CANCELLED\x10\x05*\xc9\x02\n" +
 	"\bRunState\x12\x19\n" +
 	"\x15RUN_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11RUN_STATE_WAITING\x10\x01\x12\x15\n" +
@@ -2163,7 +2167,8 @@ const file_raftsched_v1_workflow_proto_rawDesc = "" +
 	"\x13RUN_STATE_CANCELLED\x10\t\x12\x14\n" +
 	"\x10RUN_STATE_PAUSED\x10\n" +
 	"\x12\x17\n" +
-	"\x13RUN_STATE_NO_RECORD\x10\v2\xad\a\n" +
+	"\x13RUN_STATE_NO_RECORD\x10\v\x12\x18\n" +
+	"\x14RUN_STATE_NOT_NEEDED\x10\f2\xad\a\n" +
 	"\x0fWorkflowService\x12[\n" +
 	"\x0eCreateWorkflow\x12#.raftsched.v1.CreateWorkflowRequest\x1a$.raftsched.v1.CreateWorkflowResponse\x12R\n" +
 	"\vGetWorkflow\x12 .raftsched.v1.GetWorkflowRequest\x1a!.raftsched.v1.GetWorkflowResponse\x12X\n" +

@@ -32,6 +32,7 @@ class EventType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EVENT_TYPE_JOB_SKIPPED: _ClassVar[EventType]
     EVENT_TYPE_JOB_UPSTREAM_FAILED: _ClassVar[EventType]
     EVENT_TYPE_JOB_BLOCKED: _ClassVar[EventType]
+    EVENT_TYPE_JOB_NOT_NEEDED: _ClassVar[EventType]
     EVENT_TYPE_ALERT_RAISED: _ClassVar[EventType]
     EVENT_TYPE_ALERT_RESOLVED: _ClassVar[EventType]
 EVENT_TYPE_UNSPECIFIED: EventType
@@ -55,6 +56,7 @@ EVENT_TYPE_JOB_DELETED: EventType
 EVENT_TYPE_JOB_SKIPPED: EventType
 EVENT_TYPE_JOB_UPSTREAM_FAILED: EventType
 EVENT_TYPE_JOB_BLOCKED: EventType
+EVENT_TYPE_JOB_NOT_NEEDED: EventType
 EVENT_TYPE_ALERT_RAISED: EventType
 EVENT_TYPE_ALERT_RESOLVED: EventType
 

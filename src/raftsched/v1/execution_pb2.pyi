@@ -49,6 +49,7 @@ class SkipReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SKIP_REASON_CALENDAR: _ClassVar[SkipReason]
     SKIP_REASON_UPDATED: _ClassVar[SkipReason]
     SKIP_REASON_UPSTREAM: _ClassVar[SkipReason]
+    SKIP_REASON_NOT_NEEDED: _ClassVar[SkipReason]
 
 class ResultEncoding(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -87,6 +88,7 @@ SKIP_REASON_START_DEADLINE: SkipReason
 SKIP_REASON_CALENDAR: SkipReason
 SKIP_REASON_UPDATED: SkipReason
 SKIP_REASON_UPSTREAM: SkipReason
+SKIP_REASON_NOT_NEEDED: SkipReason
 RESULT_ENCODING_UNSPECIFIED: ResultEncoding
 RESULT_ENCODING_BYTES: ResultEncoding
 RESULT_ENCODING_TEXT: ResultEncoding

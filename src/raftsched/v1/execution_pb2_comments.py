@@ -68,6 +68,7 @@ COMMENTS = {
     'raftsched.v1.SkipReason.SKIP_REASON_START_DEADLINE': 'The occurrence did not start in time.',
     'raftsched.v1.SkipReason.SKIP_REASON_UPDATED': 'The schedule was changed before the occurrence came due.',
     'raftsched.v1.SkipReason.SKIP_REASON_UPSTREAM': "The job's dependency rule could not be met, or an upstream had no execution for that time.",
+    'raftsched.v1.SkipReason.SKIP_REASON_NOT_NEEDED': 'The job has the rule ANY_FAILED, and no upstream failed for that time.',
     'raftsched.v1.SkippedOccurrence.count': 'Number of occurrences from scheduled_for to last_scheduled_for, both included.',
     'raftsched.v1.ListSkippedOccurrencesRequest.job_name': 'Finds the job by its name instead of its id.',
     'raftsched.v1.ListDeadLettersRequest.namespace': '"default" when empty.',

@@ -42,6 +42,7 @@ class ExplainReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EXPLAIN_REASON_COMPLETED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_UPSTREAM_UNFINISHED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_UPSTREAM_FAILED: _ClassVar[ExplainReason]
+    EXPLAIN_REASON_NOT_NEEDED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_OVERLAP: _ClassVar[ExplainReason]
     EXPLAIN_REASON_MISSED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_START_DEADLINE: _ClassVar[ExplainReason]
@@ -85,6 +86,7 @@ EXPLAIN_REASON_JOB_PAUSED: ExplainReason
 EXPLAIN_REASON_COMPLETED: ExplainReason
 EXPLAIN_REASON_UPSTREAM_UNFINISHED: ExplainReason
 EXPLAIN_REASON_UPSTREAM_FAILED: ExplainReason
+EXPLAIN_REASON_NOT_NEEDED: ExplainReason
 EXPLAIN_REASON_OVERLAP: ExplainReason
 EXPLAIN_REASON_MISSED: ExplainReason
 EXPLAIN_REASON_START_DEADLINE: ExplainReason

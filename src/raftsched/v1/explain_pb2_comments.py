@@ -37,6 +37,7 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_CATCHING_UP': 'Missed occurrences run one catch_up_interval apart.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_AWAITING_TICKS': 'The leader has not computed the next tick yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_COMPLETED': 'The schedule has ended, or the job has run max_runs times.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_NOT_NEEDED': 'The job has the rule ANY_FAILED, and no upstream failed.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_OVERLAP': 'An earlier run was unfinished, so the occurrence waits or was skipped.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_MISSED': 'The cluster was down or behind, and the catch-up policy skipped the occurrence.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NOT_SCHEDULED': 'The reasons from here on explain why a schedule has no tick at the expected time. This one means that the schedule does not include that time.',

@@ -78,6 +78,7 @@ class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_STATE_COMPLETED: _ClassVar[JobState]
     JOB_STATE_BLOCKED: _ClassVar[JobState]
     JOB_STATE_UPSTREAM_FAILED: _ClassVar[JobState]
+    JOB_STATE_NOT_NEEDED: _ClassVar[JobState]
 
 class RunOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -152,6 +153,7 @@ JOB_STATE_PAUSED: JobState
 JOB_STATE_COMPLETED: JobState
 JOB_STATE_BLOCKED: JobState
 JOB_STATE_UPSTREAM_FAILED: JobState
+JOB_STATE_NOT_NEEDED: JobState
 RUN_OUTCOME_UNSPECIFIED: RunOutcome
 RUN_OUTCOME_PENDING: RunOutcome
 RUN_OUTCOME_LEASED: RunOutcome

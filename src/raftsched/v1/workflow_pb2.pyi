@@ -32,6 +32,7 @@ class RunState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RUN_STATE_CANCELLED: _ClassVar[RunState]
     RUN_STATE_PAUSED: _ClassVar[RunState]
     RUN_STATE_NO_RECORD: _ClassVar[RunState]
+    RUN_STATE_NOT_NEEDED: _ClassVar[RunState]
 WORKFLOW_STATE_UNSPECIFIED: WorkflowState
 WORKFLOW_STATE_SCHEDULED: WorkflowState
 WORKFLOW_STATE_ACTIVE: WorkflowState
@@ -50,6 +51,7 @@ RUN_STATE_SKIPPED: RunState
 RUN_STATE_CANCELLED: RunState
 RUN_STATE_PAUSED: RunState
 RUN_STATE_NO_RECORD: RunState
+RUN_STATE_NOT_NEEDED: RunState
 
 class WorkflowNode(_message.Message):
     __slots__ = ("name", "job", "depends_on", "rule")

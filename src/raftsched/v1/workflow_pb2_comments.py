@@ -44,6 +44,7 @@ COMMENTS = {
     'raftsched.v1.RunState.RUN_STATE_UPSTREAM_FAILED': "The step's rule cannot be met.",
     'raftsched.v1.RunState.RUN_STATE_PAUSED': 'The step would be WAITING, but is paused.',
     'raftsched.v1.RunState.RUN_STATE_NO_RECORD': 'The run never reached the step, or the record has been removed.',
+    'raftsched.v1.RunState.RUN_STATE_NOT_NEEDED': 'The step has the rule ANY_FAILED, and no upstream failed. The run can still succeed.',
     'raftsched.v1.NodeRun': "A step in one run. If the step's job has been removed, its handler and dependencies are unknown.",
     'raftsched.v1.NodeRun.execution': "The step's newest execution in this run, if any.",
     'raftsched.v1.ListWorkflowsRequest.namespace': 'All namespaces when empty.',

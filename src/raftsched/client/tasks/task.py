@@ -24,7 +24,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 _JSON = "application/json"
 # A job with a running execution has one of these states only if it is to run again.
-_RECURS = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
+_RUNS_AGAIN = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
 
 
 class Task(Generic[P, R_co]):
@@ -242,18 +242,17 @@ class Sent(Generic[R_co]):
 
     async def _cancel(self, client: Client) -> None:
         job = await self._job(client)
-        if job.state is JobState.CANCELLED:
-            return
         try:
             await client.cancel(job.id)
-        except JobRunning as running:
-            if (await self._job(client)).state in _RECURS:
+        except JobRunning:
+            job = await self._job(client)
+            if job.state in _RUNS_AGAIN or job.last_execution_id is None:
                 # Stopping one execution would not end a recurring job.
                 raise
             try:
-                await client.cancel_execution(int(running.metadata["execution"]))
+                await client.cancel_execution(job.last_execution_id)
             except ExecutionFinished:
-                await self._cancel(client)
+                await client.cancel(job.id)
 
     async def _signal(self, name: str, value: Any, client: Client) -> bool:
         return await client.signal((await self._job(client)).id, name, value)

@@ -14,7 +14,10 @@ import { confirmationDialog } from "./final.js";
 /** @param {"Cancel" | "Delete"} verb @param {Api.Job} job @param {string} effect @param {() => Promise<unknown>} submit */
 export function endJob(verb, job, effect, submit) {
   const confirmation = confirmationDialog(verb, jobName(job), effect, submit);
-  const running = () => unfinishedExecutions(job).data?.items.find(({ status, children }) => status === "RUNNING" && !(children && verb === "Cancel"));
+  const running = () =>
+    unfinishedExecutions(job).data?.items.find(
+      ({ status, children }) => status === "RUNNING" && !(children && verb === "Cancel"),
+    );
   const body = () => {
     const run = running();
     return [confirmation.body(), run && offer(run, job, verb)];

@@ -84,8 +84,12 @@ function actions(run, job) {
     return [
       signalAction(run),
       isWaiting(run) && action("Retry now", "RetryExecution", () => retryExecution(run), { variant: "primary" }),
-      irreversibleAction("Cancel", "CancelExecution", name, withDescendants(run, "A running handler is asked to stop."), () =>
-        change("POST /api/executions/{execution_id}:cancel", { execution_id }),
+      irreversibleAction(
+        "Cancel",
+        "CancelExecution",
+        name,
+        withDescendants(run, "A running handler is asked to stop."),
+        () => change("POST /api/executions/{execution_id}:cancel", { execution_id }),
       ),
     ];
   }
@@ -101,7 +105,8 @@ function actions(run, job) {
     isUnresolved && action("Replay", "ReplayDeadLetters", () => replay(false), { variant: "primary" }),
     isUnresolved && run.progress && action("Replay from its progress", "ReplayDeadLetters", () => replay(true)),
     job &&
-      job.status !== "CANCELLED" && !job.parent &&
+      job.status !== "CANCELLED" &&
+      !job.parent &&
       action(
         isUnresolved ? "Run with another payload" : "Run again",
         hasOwnPayload || isUnresolved ? WITH_PAYLOAD : "TriggerJob",

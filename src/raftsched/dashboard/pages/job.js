@@ -42,7 +42,12 @@ export function jobPage(id) {
       heading(jobName(job), {
         parent: link("Jobs", "jobs"),
         badge: badge(job.status),
-        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`, job.step && [" · ", graphLink(job)], job.parent && [" · ", parentLink(job)]],
+        detail: [
+          scheduleName(job),
+          job.cron && ` · ${job.cron.time_zone}`,
+          job.step && [" · ", graphLink(job)],
+          job.parent && [" · ", parentLink(job)],
+        ],
         actions: actions(job),
       }),
       explainJob(job_id),
@@ -80,8 +85,11 @@ function actions(job) {
   return [
     retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
     unfinished.length === 1 && signalAction(unfinished[0]),
-    status !== "CANCELLED" && !job.parent &&
-      action("Run now", "TriggerJob", () => openTriggerDialog(job), { variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary" }),
+    status !== "CANCELLED" &&
+      !job.parent &&
+      action("Run now", "TriggerJob", () => openTriggerDialog(job), {
+        variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary",
+      }),
     status === "PAUSED" || isPaused
       ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
       : (isOpen || hasPendingRuns) && action("Pause", "PauseJob", pause),

@@ -56,7 +56,8 @@ function childLine(child) {
 }
 
 /** @param {Api.Job | Api.Execution} child */
-export const parentLink = ({ parent }) => parent && link(`Child of job ${parent.job_id}`, `runs/${parent.execution_id}`);
+export const parentLink = ({ parent }) =>
+  parent && link(`Child of job ${parent.job_id}`, `runs/${parent.execution_id}`);
 
 /**
  * Extends the description of a cancel's effect, if the cancel reaches children.

@@ -21,12 +21,17 @@ export function dataOf(owner, name) {
  */
 export function payloadFields(text, original) {
   if (original?.form === "Base64") return { payload_base64: text };
-  try {
-    if (original?.form === "JSON" && text) JSON.parse(text);
-  } catch (error) {
-    throw new Problem(400, `The payload is not valid JSON: ${/** @type {Error} */ (error).message}`);
-  }
+  if (original?.form === "JSON" && text) requireJson(text, "payload");
   return { payload_text: text };
+}
+
+/** @param {string} text @param {string} noun what the error calls the text */
+export function requireJson(text, noun) {
+  try {
+    JSON.parse(text);
+  } catch (error) {
+    throw new Problem(400, `The ${noun} is not valid JSON: ${/** @type {Error} */ (error).message}`);
+  }
 }
 
 /**

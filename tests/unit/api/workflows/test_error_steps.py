@@ -19,14 +19,14 @@ from raftsched.client import (
     Worker,
     WorkflowSpec,
 )
-from raftsched.testing import Cluster
+from raftsched.testing import LocalCluster
 
 ANY_FAILED = DependencyRule.ANY_FAILED
 one_off_and_recurring = pytest.mark.parametrize("schedule", [{}, {"every": timedelta(minutes=1)}])
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
+def cluster() -> Iterator[LocalCluster]:
     app = Worker(["127.0.0.1:1"])
 
     @app.handler("step")
@@ -38,7 +38,7 @@ def cluster() -> Iterator[Cluster]:
     def report(context: Context) -> list[list[str]]:
         return [[one.node, one.error_class, one.error.splitlines()[0]] for one in context.upstreams if one.error]
 
-    with Cluster(app, raise_errors=False) as cluster:
+    with LocalCluster(app, raise_errors=False) as cluster:
         yield cluster
 
 
@@ -51,7 +51,7 @@ def steps(error: bytes = b"", **schedule: Any) -> list[Node]:
 
 
 @one_off_and_recurring
-def test_an_error_step_gets_the_error(cluster: Cluster, schedule: dict[str, Any]) -> None:
+def test_an_error_step_gets_the_error(cluster: LocalCluster, schedule: dict[str, Any]) -> None:
     workflow = cluster.client.create_workflow(steps(b"bad row", **schedule))
     cluster.advance(90)
     assert cluster.client.wait_value("report") == [["load", "ValueError", "ValueError: bad row"]]
@@ -59,7 +59,7 @@ def test_an_error_step_gets_the_error(cluster: Cluster, schedule: dict[str, Any]
 
 
 @one_off_and_recurring
-def test_an_unneeded_error_step_looks_healthy(cluster: Cluster, schedule: dict[str, Any]) -> None:
+def test_an_unneeded_error_step_looks_healthy(cluster: LocalCluster, schedule: dict[str, Any]) -> None:
     client = cluster.client
     client.put_alert_rule("skips", AlertKind.SKIPPED)
     client.put_alert_rule("silent", AlertKind.SILENT, threshold=30)
@@ -70,23 +70,23 @@ def test_an_unneeded_error_step_looks_healthy(cluster: Cluster, schedule: dict[s
     run = client.workflow_run(workflow.id)
     assert (run.state, [one.state for one in run.nodes]) == ("SUCCEEDED", ["SUCCEEDED", "SUCCEEDED", "NOT_NEEDED"])
     assert [one.job_id for one in client.alerts()] == [unserved.id] * 2
-    assert "UPSTREAM_FAILED" not in [one.reason for one in client.explain("report")]
+    assert client.explain("report", at=run.scheduled_for if schedule else None).reason == "NOT_NEEDED"
     assert not list(client.list(state=JobState.UPSTREAM_FAILED))
 
 
-def test_waiting_for_an_unneeded_error_step_ends(cluster: Cluster) -> None:
+def test_waiting_for_an_unneeded_error_step_ends(cluster: LocalCluster) -> None:
     cluster.client.create_workflow(steps())
     cluster.run_until_idle()
     with pytest.raises(JobFailed, match="is NOT_NEEDED"):
         cluster.client.wait_result("report")
 
 
-def test_cancelling_a_workflow_does_not_start_its_error_step(cluster: Cluster) -> None:
+def test_cancelling_a_workflow_does_not_start_its_error_step(cluster: LocalCluster) -> None:
     cluster.client.cancel_workflow(cluster.client.create_workflow(steps()).id)
     assert cluster.run_until_idle() == []
 
 
-def test_no_job_can_depend_on_an_error_step(cluster: Cluster) -> None:
+def test_no_job_can_depend_on_an_error_step(cluster: LocalCluster) -> None:
     client, after = cluster.client, JobSpec("step", name="after", depends_on=["report"])
     with pytest.raises(InvalidField, match=r"nodes\[3\].depends_on\[0\].*any_failed"):
         client.create_workflow([*steps(), Node("after", JobSpec("step"), depends_on=["report"])])

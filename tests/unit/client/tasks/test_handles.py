@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftsched.client import DependencyRule, InvalidField, JobFinished, JobNotFound, Worker, current_context
-from raftsched.testing import Cluster
+from raftsched.testing import LocalCluster
 
 app = Worker(["127.0.0.1:1"])
 
@@ -23,13 +23,18 @@ def cancel_itself() -> bool:
     return app.client.get_execution(context.execution_id).cancel_requested
 
 
+@app.task
+def await_payment() -> int:
+    return current_context().wait(signal="paid")
+
+
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
-    with Cluster(app) as cluster:
+def cluster() -> Iterator[LocalCluster]:
+    with LocalCluster(app) as cluster:
         yield cluster
 
 
-async def test_a_handle_follows_and_cancels_its_job(cluster: Cluster) -> None:
+async def test_a_handle_follows_and_cancels_its_job(cluster: LocalCluster) -> None:
     sent, later = await count.asend(), await count.using(delay=60).asend()
     assert (await later.astate(), await later.aprogress()) == ("SCHEDULED", None)
     await cluster.arun_until_idle()
@@ -43,14 +48,21 @@ async def test_a_handle_follows_and_cancels_its_job(cluster: Cluster) -> None:
     assert await later.astate() == "CANCELLED"
 
 
-def test_a_handle_asks_a_running_handler_to_stop(cluster: Cluster) -> None:
+def test_a_handle_asks_a_running_handler_to_stop(cluster: LocalCluster) -> None:
     sent = cancel_itself.send()
     cluster.run_until_idle()
     assert (sent.result(), sent.state(), sent.progress()) == (True, "SUCCEEDED", None)
 
 
+def test_a_handle_signals_its_job(cluster: LocalCluster) -> None:
+    sent = await_payment.send()
+    assert [sent.signal("paid", 120), sent.signal("paid", 120)] == [True, False]
+    cluster.run_until_idle()
+    assert sent.result() == 120
+
+
 @pytest.mark.parametrize("width", [0, 2])
-def test_depends_on_takes_any_number_of_handles(cluster: Cluster, width: int) -> None:
+def test_depends_on_takes_any_number_of_handles(cluster: LocalCluster, width: int) -> None:
     last = count.using(depends_on=[count.send() for _ in range(width)], rule=DependencyRule.ALL_DONE).send()
     cluster.run_until_idle()
     assert last.result() == width

@@ -34,5 +34,5 @@ def test_healthy_ticks_leave_no_instances(node: Node) -> None:
 def test_an_error_step_needs_level_4(tmp_path: Path) -> None:
     node, command = Node(tmp_path, level=levels.LEVEL_3), graph_command([[], [0]], rules={1: ANY_FAILED})
     assert isinstance(level_refusal(command_pb2.Command(create_jobs=command), levels.LEVEL_3), NodeTooOld)
-    assert isinstance(node.do(command), InvalidField)
+    assert isinstance(node.do(command).error, InvalidField)
     node.store.close()
