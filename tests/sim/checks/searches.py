@@ -7,11 +7,11 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftsched.api.jobs.messages import timestamp
-from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2

@@ -17,13 +17,13 @@ from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
-from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile, interned_id
 from raftsched.state.queries.search import executions
 from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.failures import failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.phrases import counted
 from raftsched.state.queries.failing import Failing, FailingJob, streak_of
-from raftsched.state.queries.failures import error_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.executions.failures import error_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import StepName, step_name

@@ -7,12 +7,12 @@ from raftsched.model.errors import ExecutionNotFound, NoResult
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of, parent_of, waiting_of
-from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, families, shared_attempts
+from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader

@@ -70,7 +70,7 @@ def test_an_unneeded_error_step_looks_healthy(cluster: LocalCluster, schedule: d
     run = client.workflow_run(workflow.id)
     assert (run.state, [one.state for one in run.nodes]) == ("SUCCEEDED", ["SUCCEEDED", "SUCCEEDED", "NOT_NEEDED"])
     assert [one.job_id for one in client.alerts()] == [unserved.id] * 2
-    assert client.explain("report", at=run.scheduled_for if schedule else None).reason == "NOT_NEEDED"
+    assert client.explain("report", when=run.scheduled_for if schedule else None).reason == "NOT_NEEDED"
     assert not list(client.list(state=JobState.UPSTREAM_FAILED))
 
 

@@ -4,13 +4,13 @@ import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.failures import error_of, failure_of
 from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name, last_execution_row
 from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.failures import error_of, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name

@@ -7,10 +7,10 @@ fetch. For a dead letter it also gets the error.
 from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries.failures import failure_of
 from raftsched.state.results import Upstream
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.failures import failure_of
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
