@@ -55,9 +55,8 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         )
         returned = leased.changed(started_ms=started_ms, ended_ms=ended_ms)
         results = _stored_results(blocks)
-        results = results and id_columns.picked(results, positions.tolist())
         lease_blocks.end(context, leased)
-        returning.succeed_or_suspend(context, returned, results)
+        returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 

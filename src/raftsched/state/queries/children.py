@@ -76,13 +76,12 @@ def list_children(
     spawns = families.spawns(view, family.id, max(0, spawn - 1), spawn) if family else []
     page, size_bytes = ChildPage([], None, Counts.of(spawns)), 0
     wanted = [one for one in spawns if one.number >= start[0] and (one.failed or not failed_only)]
-    for examined, (one, position, job) in enumerate(_each_child(view, wanted, start)):
+    for examined, (one, position, job, job_row, execution_row) in enumerate(_each_child(view, wanted, start)):
         if len(page.children) == limit or size_bytes >= _PAGE_BYTES or examined == _MOST_EXAMINED:
             return page._replace(next_start=(one.number, position))
         # Once the parent no longer needs them, children may be removed before it.
-        if (job_row := job_table.get(view, keys.pack_id(job))) is None:
+        if job_row is None:
             continue
-        execution_row = executions.get(job_row[rows.JOB_LAST_EXECUTION])
         state = _state_of(job_row, execution_row)
         if failed_only and state not in _FAILED:
             continue
@@ -113,15 +112,21 @@ def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
     return list(islice(unfinished, most))
 
 
-def _each_child(view: View, spawns: list[Spawn], start: tuple[int, int]) -> Iterator[tuple[Spawn, int, int]]:
-    """Yields the spawn, the position and the job id of each child that has been created."""
+def _each_child(
+    view: View, spawns: list[Spawn], start: tuple[int, int]
+) -> Iterator[tuple[Spawn, int, int, bytes | None, bytes | None]]:
+    """Yields the spawn, the position, the job's id and row, and the newest execution's row of each created child."""
     for spawn in spawns:
         first = start[1] if spawn.number == start[0] else 0
         for found in families.ranges(view, spawn.family, spawn.number, first):
             if found.spawn != spawn.number:
                 break
-            for at in range(max(0, first - found.position), found.size):
-                yield spawn, found.position + at, found.first + at
+            jobs = found.jobs[max(0, first - found.position) :]
+            job_rows = job_table.get_each(view, list(map(keys.pack_id, jobs)))
+            newest = dict(ExecutionReader(view).get_many(row[rows.JOB_LAST_EXECUTION] for row in job_rows if row))
+            for job, row in zip(jobs, job_rows, strict=True):
+                position = found.position + job - found.first
+                yield spawn, position, job, row, row and newest.get(row[rows.JOB_LAST_EXECUTION])
 
 
 def _state_of(job_row: bytes, execution_row: bytes | None) -> job_pb2.JobState:

@@ -17,7 +17,7 @@ A family's id is that of its first execution, and stays the same over replays. T
 
 Three more kinds are queues of deferred work:
 
-    TO_SETTLE, family u64 -> empty: its wait may be over
+    TO_RECHECK, family u64 -> empty: its wait may be over
     TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
     TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
 """
@@ -37,7 +37,7 @@ from raftsched.store.writer import Writer
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT = b"s", b"k", b"u", b"r", b"t"
 # The queues sort last, so one seek shows whether there is any work.
-TO_SETTLE, TO_CREATE, TO_DISCARD = b"x", b"y", b"z"
+TO_RECHECK, TO_CREATE, TO_DISCARD = b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.
 NEVER_MS = 253_370_764_800_000
 
@@ -239,16 +239,16 @@ def add_counts(writer: Writer, children: ChildRange, *, succeeded: int = 0, fail
         raise ImpossibleState(f"a child of family {spawn.family} was counted twice")
     put_spawn(writer, spawn)
     if not spawn.unfinished or (spawn.failed and not old.failed):
-        settle_later(writer, spawn.family)
+        recheck_later(writer, spawn.family)
 
 
-def settle_later(writer: Writer, family: int) -> None:
+def recheck_later(writer: Writer, family: int) -> None:
     """Has the family's wait evaluated again, normally at the end of this log entry."""
-    writer.put(writer.tables.families, key_of(TO_SETTLE, family), b"")
+    writer.put(writer.tables.families, key_of(TO_RECHECK, family), b"")
 
 
 def has_work(reader: Reads) -> bool:
-    return reader.cursor(reader.tables.families).set_range(TO_SETTLE)
+    return reader.cursor(reader.tables.families).set_range(TO_RECHECK)
 
 
 def put_range(writer: Writer, children: ChildRange) -> None:

@@ -104,7 +104,7 @@ def repair_wait(context: ApplyContext, key: bytes, value: bytes) -> None:
     if wait.deadline_ms != families.NEVER_MS and (excess_ms := context.rewind.excess_ms(wait.began_ms, context.now_ms)):
         wait = wait._replace(began_ms=_back(wait.began_ms, excess_ms), deadline_ms=_back(wait.deadline_ms, excess_ms))
         context.writer.put(context.tables.families, key, wait.pack())
-        families.settle_later(context.writer, keys.unpack_id(key[-keys.ID_BYTES :]))
+        families.recheck_later(context.writer, keys.unpack_id(key[-keys.ID_BYTES :]))
 
 
 def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:

@@ -20,7 +20,7 @@ Invariants:
 * A child has at most one unfinished execution. It is counted when that ends, or when it is cancelled before it fires.
 * An execution is *suspended* if it is SNOOZED, and its family's wait has the token of its last lease. Like any SNOOZED
   execution it has an entry in the due index, at the wait's deadline, so timeouts and cancels need no rule of their own.
-* No wake-up is lost: if the wait of a suspended execution is over, its family is in the queue TO_SETTLE.
+* No wake-up is lost: if the wait of a suspended execution is over, its family is in the queue TO_RECHECK.
 * Commands and listeners only add to that queue. Parents wake or end after the entry's last command, so no rule finds
   an execution changed that it has just read.
 * A parent that has ended has no wait and no upload. Its children are still counted.

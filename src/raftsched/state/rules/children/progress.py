@@ -12,7 +12,7 @@ from raftsched.store.executions import families
 
 # The step of each queue. It gets the last id of an item's key and the item's value, and may queue the item again.
 _STEPS = {
-    families.TO_SETTLE: waiting.settle,
+    families.TO_RECHECK: waiting.recheck,
     families.TO_CREATE: spawning.create_page,
     families.TO_DISCARD: spawning.discard_page,
 }

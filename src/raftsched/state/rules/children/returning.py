@@ -17,7 +17,7 @@ from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 
 
-def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results: list[bytes]) -> None:
+def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results: Sequence[bytes]) -> None:
     """Lets executions succeed whose handlers have returned, except for the parents that return too early.
 
     `returned` is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
@@ -42,7 +42,7 @@ def _suspend(context: ApplyContext, family: Family, execution_row: bytes, result
     wait = Wait(row.token, context.now_ms, returned=True, result=result)
     context.writer.put(context.tables.families, families.wait_key(family), wait.pack())
     failures.schedule_retry(context, execution_key, execution_row, SNOOZE[row.status], NEVER_MS, 0, row.error)
-    families.settle_later(context.writer, family.id)
+    families.recheck_later(context.writer, family.id)
 
 
 def are_held(context: ApplyContext, batch: ExecutionBatch) -> Mask:

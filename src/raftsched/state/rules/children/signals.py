@@ -54,7 +54,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     writer.put(table, prefix + families.hashed(command.signal), value)
     waits = families.wait_key(family) if family else families.key_of(families.WAIT, job)
     for key in [key for key, _ in families.scan(writer, waits)]:
-        families.settle_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
+        families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
 
 

@@ -25,8 +25,9 @@ from raftsched.v1.child_pb2 import (
 )
 from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED
 
-# The cost of waking or ending one parent, in rows of the budget.
-_WAKE_ROWS = 20
+# The costs of checking a wait again, and of waking or ending its execution, in rows of the budget.
+_RECHECK_ROWS = 5
+_WAKE_ROWS = 30
 
 
 def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> WaitChecked:
@@ -114,12 +115,13 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
         # The handler has got this far, so `max_elapsed` counts anew from its next failure.
         execution_row = rows.changed_execution(execution_row, first_began_ms=0)
         # The wait may have ended while the report was on its way.
-        families.settle_later(context.writer, family.id)
+        families.recheck_later(context.writer, family.id)
     failures.snooze(context, keys.pack_id(execution), execution_row, report)
 
 
-def settle(context: ApplyContext, family_id: int, _item: bytes) -> None:
+def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     """Wakes or ends the parent, if it is suspended and its wait is over."""
+    context.writer.written_rows += _RECHECK_ROWS
     family = families.find(context.writer, family_id)
     if family is None or (wait := families.wait_of(context.writer, family)) is None:
         return
