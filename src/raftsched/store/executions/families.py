@@ -131,7 +131,7 @@ class ChildRange(NamedTuple):
 class Wait(NamedTuple):
     """A parent's current wait. raftsched.v1.CheckWaitRequest explains the fields that it shares."""
 
-    # The latest lease that was told to suspend, or whose handler returned.
+    # The latest lease that got the outcome SUSPEND, or whose handler returned.
     token: int
     began_ms: int
     deadline_ms: int = NEVER_MS

@@ -107,12 +107,12 @@ def _evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequenc
 
 
 def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: failures.Failure) -> None:
-    """Applies a worker's snooze. If its lease was told to suspend, the snooze lasts until the wait is over."""
+    """Applies a worker's snooze. If its lease got the outcome SUSPEND, the snooze lasts until the wait is over."""
     family = families.of_execution(context.writer, execution)
     wait = families.wait_of(context.writer, family) if family else None
     if family and wait and wait.token == rows.number_at(execution_row, rows.EXECUTION_TOKEN):
         report = replace(report, classes=(WAITING_CLASS,), retry_after_ms=max(0, wait.deadline_ms - context.now_ms))
-        # The handler has got this far, so `max_elapsed` counts anew from its next failure.
+        # The handler has got this far, so `max_elapsed` counts again from its next failure.
         execution_row = rows.changed_execution(execution_row, first_began_ms=0)
         # The wait may have ended while the report was on its way.
         families.recheck_later(context.writer, family.id)

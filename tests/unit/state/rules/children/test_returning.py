@@ -59,6 +59,6 @@ def test_many_parents_end_in_bounded_steps(node: Node) -> None:
     node.ack(leased.token, leased.executions)
     worker.run_children(200)
     assert set(map(node.state_of, leased.executions)) == {SNOOZED, SUCCEEDED}
-    while node.machine.next_deadline_ms() == node.now_ms:
+    while (node.machine.next_deadline_ms() or families.NEVER_MS) <= node.now_ms:
         node.tick()
     assert set(map(node.state_of, leased.executions)) == {SUCCEEDED}

@@ -60,7 +60,7 @@ def test_a_large_spawn_is_created_in_steps_that_survive_a_restart(node: Node, tm
     assert counts_of(node.machine.view(), parent.id) == (5_000, 5_000, 0, 0)
     node.machine.commit()
     node.reopen()
-    while node.machine.next_deadline_ms() == node.now_ms:
+    while (node.machine.next_deadline_ms() or families.NEVER_MS) <= node.now_ms:
         node.tick()
     assert [child.job_id for child in parent.children(700)] == list(range(2, 5_002))
     other = replayed(node, tmp_path / "other")
