@@ -9,6 +9,7 @@ from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, Done, ExecutionCancelled, LeaseEnded
+from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -29,6 +30,8 @@ def apply_cancel_execution(
 
     For a LEASED execution the result is CancelNeedsWorker, unless the command already says whether the worker has
     started or dropped it.
+
+    A parent is revoked at once, with its descendants. If it is a dead letter, only they are cancelled.
     """
     execution_key = keys.pack_id(command.execution)
     execution_row = context.executions.get(execution_key)
@@ -36,6 +39,11 @@ def apply_cancel_execution(
         raise ExecutionNotFound(execution=str(command.execution))
     status = execution_row[_STATUS]
     if status == ExecutionState.CANCELLED:
+        return ExecutionCancelled(command.execution)
+    if cancelling.has_open_family(context, execution_key):
+        cancelling.cancel_below_execution(context, execution_key)
+        if status not in IS_TERMINAL:
+            revoke(context, execution_key, execution_row, _REASON)
         return ExecutionCancelled(command.execution)
     if status in IS_TERMINAL:
         raise ExecutionFinished(execution=str(command.execution), state=ExecutionState(status).name)

@@ -12,11 +12,14 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules import expiry
+from raftsched.state.rules.children import cancelling, replaying
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -34,7 +37,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         job_table.get_many(context.writer, [execution_row[rows.EXECUTION_JOB] for execution_row in found.values()])
     )
     for position, execution_key in enumerate(asked):
-        _check(position, execution_key, found, job_rows)
+        _check(context, position, execution_key, found, job_rows)
     replays: dict[bytes, int] = {}
     for execution_key in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[execution_key])
@@ -58,6 +61,9 @@ def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.Disca
         if not old.replayed_as:
             _resolve(context, execution_key, found[execution_key], old, rows.DISCARDED)
             kept_instances.discarded(context, found[execution_key][rows.EXECUTION_JOB], old.scheduled_for_ms)
+            if family := families.of_execution(context.writer, keys.unpack_id(execution_key)):
+                cancelling.cancel_family(context, family)
+                kept_children.release(context, family)
     return Done()
 
 
@@ -80,7 +86,9 @@ def _check_is_dead(position: int, execution_key: bytes, found: dict[bytes, bytes
         raise NotDeadLetter(field=field, execution=execution)
 
 
-def _check(position: int, execution_key: bytes, found: dict[bytes, bytes], job_rows: dict[bytes, bytes]) -> None:
+def _check(
+    context: ApplyContext, position: int, execution_key: bytes, found: dict[bytes, bytes], job_rows: dict[bytes, bytes]
+) -> None:
     _check_is_dead(position, execution_key, found)
     field, execution, execution_row = (
         f"execution_ids[{position}]",
@@ -96,6 +104,10 @@ def _check(position: int, execution_key: bytes, found: dict[bytes, bytes], job_r
     # If the job's row is missing, the job was deleted and its history is still being removed.
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
+    if replaying.is_refused(context, rows.number_at(execution_row, rows.EXECUTION_JOB), keys.unpack_id(execution_key)):
+        raise IllegalTransition(
+            "this dead letter belongs to a tree of jobs that was cancelled", field=field, execution=execution
+        )
 
 
 def _start_replay(
@@ -124,6 +136,7 @@ def _start_replay(
     new_key, job_rows[job_key] = started.execution_key, started.job_row
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
+    replaying.on_replayed(context, old.job, keys.unpack_id(execution_key), keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 

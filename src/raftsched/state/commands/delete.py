@@ -10,6 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
+from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -35,7 +36,7 @@ _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> JobChanged:
     """Cancels the job if needed, and deletes it. Does nothing if it is already deleted.
 
-    Raises JobNotFound, or JobStateForbids if an execution is leased or running.
+    Raises JobNotFound, or JobStateForbids if an execution is leased or running, or if a family still needs the job.
     """
     job_key = keys.pack_id(command.job)
     job_row = job_table.get(context.writer, job_key)
@@ -43,6 +44,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
+    cancelling.check_deletable(context, command.job)
     in_flight, _ = unfinished.in_flight(context, job_key, job_row)
     named = retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
@@ -125,6 +127,7 @@ def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row
         return context.executions.get_all([execution_key])[0]
     decoded = rows.ExecutionRow.unpack(execution_row)
     if decoded.status == ExecutionState.DEAD_LETTER and not decoded.replayed_as:
+        cancelling.cancel_below_execution(context, execution_key)
         namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
         entry = keys.dead_letter(namespace, decoded.changed_ms, keys.unpack_id(execution_key))
         context.writer.delete(context.tables.dead_letters, entry)

@@ -17,6 +17,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Leased
 from raftsched.state.rules import traces
+from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import failures, lease_blocks, notes
 from raftsched.state.rules.executions.transitions import LEASE, is_in
@@ -28,6 +29,7 @@ from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.selection import Selection
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
+from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
@@ -95,11 +97,13 @@ def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]
 def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     """Returns the checks that these executions need, which are usually none.
 
-    An execution may not start if its job was cancelled, or if it has exceeded the job's `start_deadline` or
-    `max_elapsed` (the limit on the total time of its attempts and retries).
+    An execution may not start if its job or an ancestor was cancelled, or if it has exceeded the job's `start_deadline`
+    or `max_elapsed` (the limit on the total time of its attempts and retries).
     """
     found = context.catalog.columns(taken["profile"]).counts
     checks: list[Check] = [_without_cancelled] if context.cancelling else []
+    if family_walks.any_exists(context.writer):
+        checks.append(cancelling.without_cancelled)
     if any(traits.max_elapsed_ms for traits in found):
         checks.append(failures.without_late)
     if any(traits.start_deadline_ms for traits in found):

@@ -27,7 +27,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import beyond_gap, count_removed
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
-from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Check, Timing
+from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing
 
 # The largest budget, in rows. More would delay the commands behind this one in the log.
 MAX_ROWS = 5_000
@@ -216,7 +216,11 @@ class _Step:
             expiry.check_now(self._context, Check.WAITERS, (job, awaited, number, execution, last_number))
         if found:
             writer.delete_adjacent(table, found)
-        self._execution_keys += [key[-keys.ID_BYTES :] for key in found]
+        waiters = [key[-keys.ID_BYTES :] for key in found]
+        if awaited == Awaited.PARENT_OF_JOB:
+            expiry.check_now(self._context, Check.JOBS, [*map(keys.unpack_id, waiters)])
+        else:
+            self._execution_keys += waiters
         return len(found)
 
     def _examine_session(self, session: int) -> int:

@@ -15,6 +15,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import families
 
 # The end of the error message for an execution that is not waiting for a retry, by its state.
 _NOT_WAITING_REASON = {
@@ -67,7 +68,19 @@ def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
         raise NoRetryWaiting(
             f"Execution {execution} {_NOT_WAITING_REASON[state]}.", execution_id=str(execution), state=state.name
         )
+    if _is_suspended(context, execution_key, execution_row):
+        raise NoRetryWaiting(
+            f"Execution {execution} waits for its children or for a signal.",
+            execution_id=str(execution),
+            state=state.name,
+        )
     return execution_key, execution_row
+
+
+def _is_suspended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
+    _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+    is_snoozed = execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED
+    return is_snoozed and families.wait_under(context.writer, keys.unpack_id(execution_key), token) is not None
 
 
 def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
@@ -76,7 +89,9 @@ def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool
     for earlier in retirement.retiring_predecessors(context, *named).items() if by_name else ():
         found += unfinished.in_flight(context, *earlier)[0]
     if waiting := [
-        (key, execution_row) for key, execution_row in found if execution_row[rows.EXECUTION_STATUS] in RETRY
+        (key, execution_row)
+        for key, execution_row in found
+        if execution_row[rows.EXECUTION_STATUS] in RETRY and not _is_suspended(context, key, execution_row)
     ]:
         return waiting
     if has_more:

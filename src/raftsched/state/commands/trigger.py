@@ -16,6 +16,7 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys, rows
+from raftsched.store.executions import families
 from raftsched.store.records import trace_rows
 from raftsched.v1 import execution_pb2
 
@@ -46,6 +47,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise JobStateForbids(
             "a job that is cancelled or waits for upstream jobs cannot be triggered", job=str(command.job)
         )
+    if families.range_of(context.writer, command.job):
+        raise JobStateForbids("a child job runs once, and cannot be triggered", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))

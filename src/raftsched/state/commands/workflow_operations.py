@@ -14,6 +14,7 @@ from itertools import islice
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import delete, pause
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.jobs import completed_pause, operation_queue
@@ -96,6 +97,7 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     executions, has_older = unfinished.in_flight(context, job_key, job_row)
     for execution_key, execution_row in executions:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+    cancelling.cancel_below_job(context, job_key)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
             cancellation.cancel_older(context, job_key)

@@ -20,6 +20,8 @@ Three more kinds are queues of deferred work:
     TO_RECHECK, family u64 -> empty: its wait may be over
     TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
     TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
+
+family_walks.py describes WALK, and its queue TO_WALK.
 """
 
 import struct
@@ -30,14 +32,15 @@ from typing import NamedTuple
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import keys
-from raftsched.store.cursors import rows_beyond
+from raftsched.store.cursors import ids_with_rows, rows_beyond
 from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT = b"s", b"k", b"u", b"r", b"t"
+WALK = b"K"
 # The queues sort last, so one seek shows whether there is any work.
-TO_RECHECK, TO_CREATE, TO_DISCARD = b"x", b"y", b"z"
+TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"w", b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.
 NEVER_MS = 253_370_764_800_000
 
@@ -196,7 +199,14 @@ def put(writer: Writer, family: Family) -> None:
 
 def of_execution(reader: Reads, execution: int) -> Family | None:
     value = reader.get(reader.tables.families, key_of(BY_EXECUTION, execution))
-    return get(reader, keys.unpack_id(value)) if value else None
+    # A replayed dead letter may outlast the family, which is removed with the latest replay.
+    return find(reader, keys.unpack_id(value)) if value else None
+
+
+def among_executions(reader: Reads, executions: Sequence[int]) -> list[tuple[int, Family]]:
+    """Returns those of the executions that have a family, each with that family."""
+    found = ids_with_rows(reader.cursor(reader.tables.families), BY_EXECUTION, executions)
+    return [(execution, family) for execution in found if (family := of_execution(reader, execution))]
 
 
 def of_job(reader: Reads, job: int) -> Iterator[Family]:
@@ -248,12 +258,16 @@ def recheck_later(writer: Writer, family: int) -> None:
 
 
 def has_work(reader: Reads) -> bool:
-    return reader.cursor(reader.tables.families).set_range(TO_RECHECK)
+    return reader.cursor(reader.tables.families).set_range(TO_WALK)
+
+
+def range_keys(children: ChildRange) -> tuple[bytes, bytes]:
+    in_order = own_key(children.family, RANGE, children.spawn, children.position + children.size - 1)
+    return in_order, key_of(BY_CHILD, children.jobs[-1])
 
 
 def put_range(writer: Writer, children: ChildRange) -> None:
-    in_order = own_key(children.family, RANGE, children.spawn, children.position + children.size - 1)
-    for key in (in_order, key_of(BY_CHILD, children.jobs[-1])):
+    for key in range_keys(children):
         writer.put(writer.tables.families, key, _RANGE.pack(*children))
 
 

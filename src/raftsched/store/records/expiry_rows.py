@@ -33,6 +33,10 @@ class Awaited(IntEnum):
     # Its own removal; the number is its id. The row is a flag: this execution and all older ones of its job are
     # terminal, so removal may step over it.
     STEPPED_OVER = 6
+    # That this family of the job no longer needs its children. The waiter is a child's execution.
+    PARENT = 7
+    # The same, but the waiter is the child job itself.
+    PARENT_OF_JOB = 8
 
 
 class Check(IntEnum):

@@ -14,6 +14,7 @@ from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
@@ -186,13 +187,19 @@ def _edges(
 
 
 def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mapping[int, int]) -> _Upstreams:
-    """Looks up the jobs that exist already. Raises JobNotFound."""
+    """Looks up the jobs that exist already. Raises JobNotFound, or InvalidField for a child job."""
     writer, tables = context.writer, context.tables
     wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
     found = dict(job_table.get_many(writer, wanted))
     upstreams = _Upstreams()
+    has_child = any(families.ranges_among(writer, sorted(map(keys.unpack_id, found))))
     for number, of_job in outside.items():
         for place, job_key in enumerate(of_job):
+            if has_child and families.range_of(writer, keys.unpack_id(job_key)):
+                raise InvalidField(
+                    "is a child job; depend on its parent instead",
+                    field=f"jobs[{number}].dependencies.job_ids[{place}]",
+                )
             if job_key in found:
                 continue
             if (job := keys.unpack_id(job_key)) in removed and job <= context.state.jobs:

@@ -1,11 +1,14 @@
 """Cancels an execution in any unfinished state: ready, in backoff, leased or running."""
 
+from collections.abc import Sequence
+
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
 from raftsched.state.rules.executions import completions, lease_blocks, retries
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
 from raftsched.store import keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 
 _STATUS = rows.EXECUTION_STATUS
 
@@ -51,7 +54,19 @@ def end_as_revoked(
     `ended_ms` and `error`, if given, replace those of an earlier attempt. `is_skipped` means that the caller records
     the occurrence as skipped, so that the metrics do not also count it as cancelled.
     """
-    status = REVOKE[execution_row[_STATUS]]
-    value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
+    value = _revoked(execution_row, ended_ms, error)
     context.executions.put(execution_key, value)
     completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED, is_skipped=is_skipped)
+
+
+def end_all_as_revoked(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:
+    """Like `end_as_revoked` for each (key, row), but notifies the listeners only once."""
+    if executions:
+        execution_keys, values = zip(*[(key, _revoked(row)) for key, row in sorted(executions)], strict=True)
+        context.executions.put_many(execution_keys, values)
+        completions.ended(context, ExecutionBatch.of_rows(execution_keys, values), ExecutionState.CANCELLED)
+
+
+def _revoked(execution_row: bytes, ended_ms: int | None = None, error: str = "") -> bytes:
+    status = REVOKE[execution_row[_STATUS]]
+    return rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)

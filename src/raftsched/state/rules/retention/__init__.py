@@ -1,6 +1,7 @@
 """Removes old executions and jobs, for `commands/retention.py` and the delete commands.
 
 * `expired_executions` and `expired_jobs` decide what goes, by the rules in `ages`. `removal` deletes the rows.
+* `kept_children` keeps the children that a parent still needs.
 * `max_executions` finds the cutoff for jobs that keep a fixed number of executions.
 * `reindexing` fills the expiry index from the store.
 * `old_events` limits the age of the change feed and of the resolved alerts.

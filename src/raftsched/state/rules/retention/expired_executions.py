@@ -15,6 +15,7 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import Defaults, end_ms, is_closed
 from raftsched.state.rules.retention.max_executions import cutoff_for
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
@@ -44,6 +45,7 @@ class _Examination:
         jobs = [*map(keys.unpack_id, job_keys)]
         self._with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, jobs)
         self._with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, jobs)
+        self._keepers = kept_children.keepers(context, sorted(jobs))
         self._gaps, self._readers = Gaps(context), ResultReaders(context, 2 * limit)
         self._gone: dict[bytes, bytes] = {}
         # The new checks as (time, execution), by timing and second. Those of one second share a row.
@@ -73,6 +75,9 @@ class _Examination:
             self._await_own_run(job, execution, execution_row)
             return
         if self._awaits_expiry(execution_key, execution_row, job_row):
+            return
+        if family := self._keepers.get(job):
+            expiry.add_waiter(context, Awaited.PARENT, family.job, family.id, execution)
             return
         if previous != keys.NO_EXECUTION and self._blocks(job, previous):
             expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(previous), execution)

@@ -15,6 +15,7 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap_queue
+from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import (
     UPSTREAM_SKIPS_KEPT_MS,
     Defaults,
@@ -28,7 +29,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, Outcome, Wait
-from raftsched.store.records.expiry_rows import Check, Timing
+from raftsched.store.records.expiry_rows import Awaited, Check, Timing
 
 
 class JobExaminer:
@@ -45,6 +46,9 @@ class JobExaminer:
     def examine(self, job: int) -> int:
         """Returns the cost, in rows."""
         job_key, self._cost = keys.pack_id(job), 1
+        if family := kept_children.keepers(self._context, [job]).get(job):
+            expiry.add_waiter(self._context, Awaited.PARENT_OF_JOB, family.job, family.id, job)
+            return self._cost
         job_row = job_table.get(self._context.writer, job_key)
         if job_row is not None:
             self._count(job_key, job_row)

@@ -14,9 +14,10 @@ from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
+from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows
-from raftsched.store.executions import shared_attempts
+from raftsched.store.executions import families, shared_attempts
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
@@ -46,6 +47,9 @@ def remove_executions(
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
         _remove_prefixed(context, table, execution_keys)
+    if context.writer.has_rows(tables.families):
+        kept_children.on_executions_removed(context, execution_keys)
+        _remove_prefixed(context, tables.families, [families.BY_EXECUTION + key for key in execution_keys])
     shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)
     rewind = context.rewind
@@ -88,6 +92,10 @@ def remove_closed_jobs(
     prefixes = [job_key + kind for job_key in map(keys.pack_id, with_extras) for kind in _EXTRAS]
     _remove_prefixed(context, context.tables.extras, prefixes)
     traces.forget(context, trace_rows.OF_JOB, job_keys)
+    if context.writer.has_rows(context.tables.families):
+        _remove_prefixed(
+            context, context.tables.families, [families.SIGNAL + key + keys.pack_id(0) for key in job_keys]
+        )
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
             if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:

@@ -4,6 +4,7 @@ The cancel and delete commands, workflow operations and prunes use this module. 
 running executions.
 """
 
+from collections.abc import Container
 from typing import NamedTuple
 
 from raftsched.model import levels
@@ -14,6 +15,7 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
+from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
@@ -23,7 +25,7 @@ from raftsched.store.executions import families
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
-from raftsched.v1 import event_pb2, execution_pb2
+from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
 
 class CancellableJob(NamedTuple):
@@ -52,16 +54,19 @@ def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> C
     return CancellableJob(job_key, job_row, in_flight, has_older)
 
 
-def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
+def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Container[bytes] = ()) -> None:
     """Cancels a job and its unfinished executions.
 
     The caller has checked that no handler is running any of them. Each is ready, waits for its next attempt, or is
-    leased to a worker that has agreed not to start it.
+    leased to a worker that has agreed not to start it. Only those in `revoked` may run; their workers are told to stop.
     """
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.in_flight:
-        cancel_execution(context, execution_key, execution_row)
+        if execution_key in revoked:
+            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+        else:
+            cancel_execution(context, execution_key, execution_row)
     if job.has_older:
         cancel_older(context, job.job_key)
     set_cancelled(context, job.job_key, job.job_row)

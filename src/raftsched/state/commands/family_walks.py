@@ -1,0 +1,119 @@
+"""Runs the walks that cancel, replay or remove families (store/executions/family_walks.py), after each log entry.
+
+Walks take turns, so a small tree never waits for the end of a large one. While any remain, the leader proposes Tick.
+Each step function returns the position at which its walk goes on, or None when the walk is done.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.dead_letters import apply_replay_dead_letters
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.children import cancelling, replaying
+from raftsched.state.rules.dependencies.result_readers import is_finished
+from raftsched.state.rules.retention import kept_children
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import keys, rows
+from raftsched.store.executions import families, family_walks
+from raftsched.store.executions.family_walks import Action, Position, Walk
+from raftsched.store.jobs import job_table
+
+# The budget of one log entry, and the most children or rows that are handled between two checks of it.
+ROWS = 1_500
+AT_ONCE = 100
+
+
+def advance(context: ApplyContext) -> None:
+    budget = Budget(context.writer, ROWS)
+    while not budget.is_spent and (taken := family_walks.take(context.writer, context.index)):
+        walk, position = taken
+        if (following := _STEPS[walk.action](context, walk, position, budget)) is not None:
+            family_walks.begin(context.writer, context.index + 1, walk, following)
+
+
+def _visit_children(
+    context: ApplyContext, walk: Walk, position: Position, budget: Budget, visit: Callable[[ApplyContext, range], None]
+) -> Position | None:
+    """Passes the job ids of the walk's children to `visit`. Waits for those that have yet to be created."""
+    writer, (number, at) = context.writer, max(position, (1, 0))
+    last = walk.spawn or families.get(writer, walk.subject).spawns
+    while number <= last:
+        spawn = families.get_spawn(writer, walk.subject, number)
+        writer.written_rows += 1
+        if at == spawn.total or (walk.action == Action.REPLAY and not spawn.failed):
+            number, at = number + 1, 0
+        elif budget.is_spent or at == spawn.created:
+            return number, at
+        else:
+            children = next(families.ranges(writer, walk.subject, number, at))
+            jobs = children.jobs[at - children.position :][:AT_ONCE]
+            visit(context, jobs)
+            writer.written_rows += len(jobs)
+            at += len(jobs)
+    return None
+
+
+def _cancel(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
+    following = _visit_children(context, walk, position, budget, cancelling.cancel_children)
+    if following is None:
+        kept_children.release(context, families.get(context.writer, walk.subject))
+    return following
+
+
+def _cancel_job(context: ApplyContext, walk: Walk, position: Position, _budget: Budget) -> Position | None:
+    found = list(islice(cancelling.families_from(context, walk.subject, position[0]), AT_ONCE + 1))
+    for family in found[:AT_ONCE]:
+        if kept_children.is_open(context, family):
+            cancelling.cancel_family(context, family)
+    return (found[-1].id, 0) if len(found) > AT_ONCE else None
+
+
+def _replay(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
+    following = _visit_children(context, walk, position, budget, _replay_children)
+    if following is None:
+        families.put(context.writer, families.get(context.writer, walk.subject)._replace(replaying=False))
+        families.recheck_later(context.writer, walk.subject)
+    return following
+
+
+def _replay_children(context: ApplyContext, jobs: range) -> None:
+    found = job_table.get_many(context.writer, map(keys.pack_id, jobs))
+    newest = [job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
+    dead_letters = [
+        key
+        for key, row in context.executions.get_many(newest)
+        if row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
+        and not is_finished(row)
+        and not replaying.is_refused(context, rows.number_at(row, rows.EXECUTION_JOB), keys.unpack_id(key))
+    ]
+    if dead_letters:
+        apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=b"".join(dead_letters)))
+
+
+def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budget) -> Position | None:
+    """Deletes the family's rows, each before those that it refers to. Its remaining children become ordinary jobs."""
+    writer, table, family = context.writer, context.tables.families, families.get(context.writer, walk.subject)
+    # A parent that ends before its children are created has been cancelled, so this also waits for their creation.
+    if family.replaying or family_walks.exists(writer, Action.CANCEL, family.id):
+        return position
+    writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))
+    ranges = list(islice(families.ranges(writer, family.id), AT_ONCE))
+    for children in ranges:
+        writer.delete_many(table, families.range_keys(children))
+    if len(ranges) == AT_ONCE:
+        return position
+    # The limits on spawns, timeouts and signals bound the rest.
+    for prefix in (families.own_key(family.id), families.key_of(families.SIGNAL, family.job, family.id)):
+        writer.delete_many(table, [key for key, _ in families.scan(writer, prefix)])
+    writer.delete(table, families.key_of(families.TO_RECHECK, family.id))
+    return None
+
+
+_STEPS: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | None]] = {
+    Action.CANCEL: _cancel,
+    Action.CANCEL_JOB: _cancel_job,
+    Action.REPLAY: _replay,
+    Action.REMOVE: _remove,
+}

@@ -1,0 +1,158 @@
+"""Cancels a parent's descendants.
+
+A cancel flags the family or the spawn, and starts a walk over its children. The walk revokes each unfinished child, and
+cancels that child's own family. The flags are never cleared.
+
+Invariant: nothing below a flag is leased, replayed or woken. Until the walks have arrived, those rules find the flag by
+looking upwards, with `is_cancelled`.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from raftsched.model.errors import JobStateForbids
+from raftsched.model.limits import HISTORY_SEARCH_MAX
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_ready, revoke
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.retention import kept_children
+from raftsched.state.rules.stopping.cancellation import set_cancelled
+from raftsched.store import keys, rows
+from raftsched.store.cursors import ids_with_rows, rows_beyond
+from raftsched.store.executions import families, family_walks
+from raftsched.store.executions.families import ChildRange, Family
+from raftsched.store.executions.family_walks import Action, Walk
+from raftsched.store.jobs import job_table
+from raftsched.v1 import worker_pb2
+
+# Cancelling one child by itself takes as long as writing this many rows.
+_SINGLE_COST = 8
+
+
+def cancel_family(context: ApplyContext, family: Family) -> None:
+    if not family.cancelled:
+        families.put(context.writer, family._replace(cancelled=True))
+        if family.children:
+            family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id))
+
+
+def cancel_spawn(context: ApplyContext, family: Family, number: int) -> None:
+    spawn = families.get_spawn(context.writer, family.id, number)
+    if not spawn.cancelled:
+        families.put_spawn(context.writer, spawn._replace(cancelled=True))
+        family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id, number), (number, 0))
+
+
+def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
+    if family := families.of_execution(context.writer, keys.unpack_id(execution_key)):
+        cancel_family(context, family)
+
+
+def cancel_below_job(context: ApplyContext, job_key: bytes) -> None:
+    """Cancels the job's open families. This reaches those of its dead letters, which no revocation does."""
+    job = keys.unpack_id(job_key)
+    if newest := next(families_from(context, job, context.state.executions), None):
+        family_walks.begin(context.writer, context.index, Walk(Action.CANCEL_JOB, job), (newest.id, 0))
+
+
+def families_from(context: ApplyContext, job: int, newest: int) -> Iterator[Family]:
+    """Yields the job's families from the id `newest` down."""
+    cursor, prefix = context.writer.cursor(context.tables.families), families.key_of(families.BY_JOB, job)
+    for key, _ in rows_beyond(cursor, prefix + keys.pack_id(newest + 1), backwards=True):
+        if not key.startswith(prefix):
+            return
+        context.writer.written_rows += 1
+        yield families.get(context.writer, keys.unpack_id(key.removeprefix(prefix)))
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+    """Cancels the families of cancelled parents, and hands the children of finished parents over to retention."""
+    if status == ExecutionState.DEAD_LETTER or not context.writer.has_rows(context.tables.families):
+        return
+    for _, family in families.among_executions(context.writer, ended.batch.ids.tolist()):
+        if status == ExecutionState.CANCELLED:
+            cancel_family(context, family)
+        kept_children.release(context, family)
+
+
+def cancel_children(context: ApplyContext, jobs: range) -> None:
+    """Cancels those of these children that are unfinished, and the families of all of them."""
+    writer, ready = context.writer, []
+    for job in list(ids_with_rows(writer.cursor(context.tables.families), families.BY_JOB, jobs)):
+        # A child runs once, so it has one family.
+        cancel_family(context, next(families.of_job(writer, job)))
+    found = job_table.get_many(writer, map(keys.pack_id, jobs))
+    for job_key, job_row in found:
+        if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
+            set_cancelled(context, job_key, job_row)
+            writer.written_rows += _SINGLE_COST
+    for execution_key, execution_row in context.executions.get_many([row[rows.JOB_LAST_EXECUTION] for _, row in found]):
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING:
+            leave_ready(context, execution_key, execution_row)
+            ready.append((execution_key, execution_row))
+        elif execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
+            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+            writer.written_rows += _SINGLE_COST
+    end_all_as_revoked(context, ready)
+
+
+def is_cancelled(context: ApplyContext, family: Family) -> bool:
+    """Whether a cancel covers this family, even if no walk has reached it yet."""
+    if family.cancelled:
+        return True
+    position = family_walks.position_of(context.writer, Walk(Action.CANCEL_JOB, family.job))
+    if position and family.id <= position[0] and kept_children.is_open(context, family):
+        return True
+    return are_cancelled(context, families.range_of(context.writer, family.job))
+
+
+def are_cancelled(context: ApplyContext, children: ChildRange | None) -> bool:
+    return children is not None and (
+        families.get_spawn(context.writer, children.family, children.spawn).cancelled
+        or is_cancelled(context, families.get(context.writer, children.family))
+    )
+
+
+def without_cancelled(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Filters the executions that were picked for a lease: ends those below a cancel, and returns the others."""
+    jobs = [rows.number_at(execution_row, rows.EXECUTION_JOB) for execution_row in execution_rows]
+    cancelled: set[int] = set()
+    for children, _ in families.ranges_among(context.writer, sorted(jobs)):
+        if are_cancelled(context, children):
+            cancelled.update(children.jobs)
+    each = list(zip(jobs, execution_keys, execution_rows, strict=True))
+    end_all_as_revoked(context, [(key, row) for job, key, row in each if job in cancelled])
+    kept = [(key, row) for job, key, row in each if job not in cancelled]
+    return [key for key, _ in kept], [row for _, row in kept]
+
+
+def has_open_family(context: ApplyContext, execution_key: bytes) -> bool:
+    """Whether the execution is an unfinished parent, or an open dead letter with children.
+
+    A cancel of such an execution is never refused, and does not wait for a worker: a handler that went on would take
+    the end of its children for the end of its wait.
+    """
+    family = families.of_execution(context.writer, execution := keys.unpack_id(execution_key))
+    if family is None or family.execution != execution or not kept_children.is_open(context, family):
+        return False
+    (execution_row,) = context.executions.get_all([execution_key])
+    return family.children > 0 or execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
+
+
+def check_deletable(context: ApplyContext, job: int) -> None:
+    """Raises JobStateForbids if the job's parent needs it, or if it has children that a cancel has yet to end."""
+    if parent := kept_children.keepers(context, [job]).get(job):
+        raise JobStateForbids(
+            f"the job is a child of job {parent.job}, which still needs it; cancel the child, or delete the parent first",
+            job=str(job),
+        )
+    for family in islice(families_from(context, job, context.state.executions), HISTORY_SEARCH_MAX):
+        if family_walks.exists(context.writer, Action.CANCEL, family.id):
+            raise JobStateForbids("the job's children are still being cancelled; try again", job=str(job))
+        spawns = families.spawns(context.writer, family.id) if kept_children.is_open(context, family) else ()
+        if any(spawn.unfinished for spawn in spawns):
+            raise JobStateForbids("the job has unfinished children; cancel it first", job=str(job))

@@ -1,0 +1,27 @@
+"""Carries the replay of a dead letter over to its parent's counts, and to its own family."""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.children import cancelling
+from raftsched.store import keys
+from raftsched.store.executions import families, family_walks
+from raftsched.store.executions.family_walks import Action, Walk
+
+
+def is_refused(context: ApplyContext, job: int, execution: int) -> bool:
+    """Whether the dead letter is part of a cancelled tree."""
+    if family := families.of_execution(context.writer, execution):
+        return cancelling.is_cancelled(context, family)
+    return cancelling.are_cancelled(context, families.range_of(context.writer, job))
+
+
+def on_replayed(context: ApplyContext, job: int, execution: int, replay: int) -> None:
+    """Counts a child as unfinished again. A parent's replay takes the family over, and replays its dead letters."""
+    writer = context.writer
+    if siblings := families.range_of(writer, job):
+        families.add_counts(writer, siblings, failed=-1)
+    if family := families.of_execution(writer, execution):
+        families.put(writer, family._replace(execution=replay, replaying=True))
+        writer.put(writer.tables.families, families.key_of(families.BY_EXECUTION, replay), keys.pack_id(family.id))
+        timed_out = families.scan(writer, families.own_key(family.id, families.TIMED_OUT))
+        writer.delete_many(writer.tables.families, [key for key, _ in timed_out])
+        family_walks.begin(writer, context.index, Walk(Action.REPLAY, family.id))

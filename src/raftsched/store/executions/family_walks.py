@@ -1,0 +1,72 @@
+"""The rows of walks in the table `families`. A *walk* applies one action to a family, in bounded steps.
+
+    WALK, Action u8, subject u64, spawn u32 -> the Position of its next step
+    TO_WALK, the first log index that may run that step u64, the key above -> empty
+
+Invariant: between steps, each walk has one row of each kind. state/commands/family_walks.py runs them.
+"""
+
+import struct
+from enum import IntEnum
+from typing import NamedTuple
+
+from raftsched.store import id_columns, keys
+from raftsched.store.executions.families import TO_WALK, WALK, key_of, scan
+from raftsched.store.writer import Writer
+
+_KEY = struct.Struct(">cBQI")
+_SPAWN_BYTES = 4
+
+# The next child, as its spawn and its position there. For CANCEL_JOB: the next family, counting down, and 0.
+Position = tuple[int, int]
+
+
+class Action(IntEnum):
+    CANCEL = 1
+    # Starts a CANCEL for each open family of a job.
+    CANCEL_JOB = 2
+    REPLAY = 3
+    REMOVE = 4
+
+
+class Walk(NamedTuple):
+    action: int
+    # A family, or for CANCEL_JOB a job.
+    subject: int
+    # Limits a CANCEL to this spawn, unless it is 0.
+    spawn: int = 0
+
+    @property
+    def key(self) -> bytes:
+        return _KEY.pack(WALK, *self)
+
+
+def begin(writer: Writer, index: int, walk: Walk, position: Position = (0, 0)) -> None:
+    """Queues the walk for the end of the log entry `index`. If it is queued already, only sets its position."""
+    if position_of(writer, walk) is None:
+        writer.put(writer.tables.families, key_of(TO_WALK, index) + walk.key, b"")
+    writer.put(writer.tables.families, walk.key, id_columns.pack_ids(position))
+
+
+def position_of(writer: Writer, walk: Walk) -> Position | None:
+    value = writer.get(writer.tables.families, walk.key)
+    return keys.unpack_pair(value) if value else None
+
+
+def take(writer: Writer, index: int) -> tuple[Walk, Position] | None:
+    """Removes and returns the walk that has waited longest, if the log entry `index` may run it."""
+    queued = next((key for key, _ in scan(writer, TO_WALK)), None)
+    if queued is None or queued > key_of(TO_WALK, index + 1):
+        return None
+    key = queued[-_KEY.size :]
+    (position,) = writer.get_all(writer.tables.families, [key])
+    writer.delete_many(writer.tables.families, [key, queued])
+    return Walk(*_KEY.unpack(key)[1:]), keys.unpack_pair(position)
+
+
+def any_exists(writer: Writer) -> bool:
+    return any(scan(writer, WALK))
+
+
+def exists(writer: Writer, action: Action, subject: int) -> bool:
+    return any(scan(writer, Walk(action, subject).key[:-_SPAWN_BYTES]))
