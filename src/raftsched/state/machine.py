@@ -24,7 +24,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import announce, deadlines, pause_migration, sweep, workflow_operations
+from raftsched.state.commands import announce, deadlines, family_walks, pause_migration, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
@@ -159,6 +159,7 @@ class Machine:
             context.token = index << TOKEN_POSITION_BITS | position
             self._apply_command(command, effects)
         if families.has_work(context.writer):
+            self._advance(family_walks.advance, "the table of families")
             self._advance(progress.advance, "the table of families")
         if not context.graph.is_empty:
             self._advance(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")

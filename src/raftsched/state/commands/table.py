@@ -69,7 +69,7 @@ from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
-from raftsched.state.rules.children import progress, signals, spawning, waiting
+from raftsched.state.rules.children import cancelling, progress, signals, spawning, waiting
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
@@ -159,6 +159,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "intern_profiles": apply_intern_profiles,
         "spawn_children": spawning.apply_spawn_children,
         "check_wait": waiting.apply_check_wait,
+        "cancel_children": cancelling.apply_cancel_children,
         "signal_job": signals.apply_signal_job,
         "restrict_session": apply_restrict_session,
         "lease": apply_lease,

@@ -24,4 +24,9 @@ Invariants:
 * Commands and listeners only add to that queue. Parents wake or end after the entry's last command, so no rule finds
   an execution changed that it has just read.
 * A parent that has ended has no wait and no upload. Its children are still counted.
+* Nothing below a cancelled family or spawn is leased, woken or replayed (cancelling.py).
+* A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
+  longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.
+
+Cancels, replays and removals reach the children in bounded steps; see commands/family_walks.py.
 """

@@ -10,11 +10,13 @@ looking upwards, with `is_cancelled`.
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from raftsched.model.errors import JobStateForbids
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.results import Done
+from raftsched.state.rules.children import parents
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_ready, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import kept_children
@@ -38,11 +40,17 @@ def cancel_family(context: ApplyContext, family: Family) -> None:
             family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id))
 
 
-def cancel_spawn(context: ApplyContext, family: Family, number: int) -> None:
+def apply_cancel_children(context: ApplyContext, command: command_pb2.CancelChildren) -> Done:
+    """Cancels the children of one spawn. Raises LeaseOver or InvalidField."""
+    parents.leased_row(context, command.execution, command.token)
+    family, number = families.of_execution(context.writer, command.execution), command.spawn
+    if family is None or not 1 <= number <= family.spawns:
+        raise InvalidField("is not the number of one of this execution's spawns", field="spawn")
     spawn = families.get_spawn(context.writer, family.id, number)
     if not spawn.cancelled:
         families.put_spawn(context.writer, spawn._replace(cancelled=True))
         family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id, number), (number, 0))
+    return Done()
 
 
 def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
@@ -65,16 +73,6 @@ def families_from(context: ApplyContext, job: int, newest: int) -> Iterator[Fami
             return
         context.writer.written_rows += 1
         yield families.get(context.writer, keys.unpack_id(key.removeprefix(prefix)))
-
-
-def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
-    """Cancels the families of cancelled parents, and hands the children of finished parents over to retention."""
-    if status == ExecutionState.DEAD_LETTER or not context.writer.has_rows(context.tables.families):
-        return
-    for _, family in families.among_executions(context.writer, ended.batch.ids.tolist()):
-        if status == ExecutionState.CANCELLED:
-            cancel_family(context, family)
-        kept_children.release(context, family)
 
 
 def cancel_children(context: ApplyContext, jobs: range) -> None:
@@ -147,7 +145,7 @@ def check_deletable(context: ApplyContext, job: int) -> None:
     """Raises JobStateForbids if the job's parent needs it, or if it has children that a cancel has yet to end."""
     if parent := kept_children.keepers(context, [job]).get(job):
         raise JobStateForbids(
-            f"the job is a child of job {parent.job}, which still needs it; cancel the child, or delete the parent first",
+            f"the job is a child of job {parent.job}, which still needs it; wait for that job, or delete it first",
             job=str(job),
         )
     for family in islice(families_from(context, job, context.state.executions), HISTORY_SEARCH_MAX):

@@ -4,7 +4,6 @@ from raftsched.model.errors import LeaseOver
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
-from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import Family
@@ -44,5 +43,4 @@ def among(context: ApplyContext, batch: ExecutionBatch) -> list[Family]:
     """Returns the families of those executions that have one."""
     if not context.writer.has_rows(context.tables.families):
         return []
-    found = ids_with_rows(context.writer.cursor(context.tables.families), families.BY_EXECUTION, batch.ids.tolist())
-    return [family for execution in found if (family := families.of_execution(context.writer, execution))]
+    return [family for _, family in families.among_executions(context.writer, batch.ids.tolist())]

@@ -5,7 +5,8 @@ import numpy as np
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.children import parents, spawning, waiting
+from raftsched.state.rules.children import cancelling, parents, spawning, waiting
+from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.executions import families
@@ -28,6 +29,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     for family in parents.among(context, ended.batch):
         writer.delete(context.tables.families, families.wait_key(family))
         spawning.discard_uploads(context, family)
+        if status == ExecutionState.CANCELLED:
+            cancelling.cancel_family(context, family)
+        kept_children.release(context, family)
 
 
 def advance(context: ApplyContext) -> None:

@@ -10,7 +10,7 @@ from raftsched.model.retry import WAITING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import parents, returning, signals
+from raftsched.state.rules.children import cancelling, parents, returning, signals
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
@@ -98,7 +98,7 @@ def _evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequenc
     if wait.signal:
         if stored := families.signal_of(context.writer, family.job, family.id, wait.signal):
             return WaitChecked(WAIT_OUTCOME_DONE, counts, stored[1:], stored[0])
-    elif not family.replaying:
+    elif not (family.replaying or cancelling.is_cancelled(context, family)):
         if wait.fail_fast and any(spawn.failed and not spawn.cancelled for spawn in spawns):
             return WaitChecked(WAIT_OUTCOME_CHILD_FAILED, counts)
         if not counts.unfinished:
@@ -130,8 +130,8 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     row = rows.ExecutionRow.unpack(execution_row)
     if row.status != ExecutionState.SNOOZED or row.token != wait.token:
         return
-    if row.cancel_requested:
-        # The handler returned in spite of a cancel, but too early to succeed.
+    if row.cancel_requested or cancelling.is_cancelled(context, family):
+        # The handler returned too early to succeed in spite of a cancel, or an ancestor's cancel is on its way.
         revoke(context, execution_key, execution_row, CANCEL_REASON_REQUESTED)
         return
     spawns = _covered(context, family, wait)
