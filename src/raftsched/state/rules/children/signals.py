@@ -10,7 +10,7 @@ from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound,
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Signalled
-from raftsched.state.rules.children import parents
+from raftsched.state.rules.children import parents, replaying
 from raftsched.store import keys, rows
 from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
@@ -43,7 +43,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
         if known != value:
             raise SignalConflict(field="signal", signal=command.signal)
         return Signalled(job, existed=True)
-    if not _can_run(context, job_row, execution_row):
+    if not _can_run(context, job_row, execution):
         raise JobStateForbids(f"The {'execution' if execution else 'job'} has ended, so it takes no more signals.")
     prefix = families.key_of(families.SIGNAL, job, owner)
     if has_at_least(writer, table, prefix, limit := limits.SIGNALS_MAX):
@@ -77,11 +77,14 @@ def _latest_replay(context: ApplyContext, execution: int) -> tuple[int, bytes]:
     raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
 
 
-def _can_run(context: ApplyContext, job_row: bytes, execution_row: bytes | None) -> bool:
+def _can_run(context: ApplyContext, job_row: bytes, execution: int) -> bool:
     """Whether the execution, or else the one-off job, is unfinished or can be replayed."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return False
-    if execution_row is None and job_row[rows.JOB_STATE] != rows.JOB_FIRED:
+    if not execution and job_row[rows.JOB_STATE] != rows.JOB_FIRED:
         return True
-    row = rows.ExecutionRow.unpack(execution_row or context.executions.get_all([job_row[rows.JOB_LAST_EXECUTION]])[0])
-    return row.status not in TERMINAL or (row.status == ExecutionState.DEAD_LETTER and not row.replayed_as)
+    execution = execution or rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+    row = rows.ExecutionRow.unpack(context.executions.get_all([keys.pack_id(execution)])[0])
+    if row.status == ExecutionState.DEAD_LETTER:
+        return not row.replayed_as and not replaying.is_refused(context, row.job, execution)
+    return row.status not in TERMINAL
