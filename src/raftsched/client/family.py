@@ -79,7 +79,7 @@ class Family:
             page_of = partial(build, child_pb2.SpawnChildrenRequest, **self._lease, key=key, upload=next(self._uploads))
             probe = page_of()
         with self._operation("spawn", key):
-            response = await call_child_service(calls, probe)
+            response: child_pb2.SpawnChildrenResponse = await call_child_service(calls, probe)
             if not response.spawn:
                 offset = 0
                 async for page, is_last in self._pages(jobs):

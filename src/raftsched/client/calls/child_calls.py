@@ -47,4 +47,8 @@ class ChildCalls(ClientPart):
             raise InvalidField(str(failure), field="value") from None
         request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))
         (request.encoding,) = encodings_of([encoded])
-        return not (await self._call(lambda stubs: stubs.children.SignalJob, request)).existed
+        response = await self._pool.call(
+            lambda stubs: stubs.children.SignalJob, request, timeout_s=self._timeout_s, mutates=True
+        )
+        self._index = max(self._index, response.index)
+        return not response.existed
