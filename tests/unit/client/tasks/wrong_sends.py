@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import assert_type
 
-from raftsched.client import Retention, RetryPolicy, Sent, Worker
+from raftsched.client import Context, Retention, RetryPolicy, Sent, Worker
 
 app = Worker(grace=5)
 
@@ -42,3 +42,12 @@ async def wrong(user: Signup) -> None:
     fetch.send("a").result().email  # type: ignore[attr-defined]  # noqa: B018
     app.task(run_timeout="30s")  # type: ignore[call-overload]
     app.send_many([user])  # type: ignore[arg-type]
+
+
+async def children(ctx: Context, user: Signup) -> None:
+    assert_type(sum(ctx.spawn(welcome.prepare(one) for one in [user]).results()), int)
+    assert_type(await anext((await ctx.spawn_async([fetch.prepare("a")])).results_async()), bytes)
+    assert_type(ctx.step("welcome", welcome, user, loud=True), int)
+    assert_type(await ctx.step_async("fetch", fetch, "a"), bytes)
+    ctx.step("welcome", welcome, "ada")  # type: ignore[arg-type]
+    ctx.spawn(welcome.prepare(user))  # type: ignore[call-overload]
