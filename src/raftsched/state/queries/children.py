@@ -97,7 +97,7 @@ def list_children(
 
 def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
     """Returns the job ids of up to `most` unfinished children. The search is bounded, and may find none."""
-    executions, open_spawns = ExecutionReader(view), [one for one in spawns if one.unfinished]
+    open_spawns = [one for one in spawns if one.unfinished]
     if not open_spawns:
         return []
     # Children tend to end in order, so start a little before the first one that would then be unfinished.
@@ -105,9 +105,8 @@ def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
     start = first.number, max(0, first.succeeded + first.failed - _MOST_EXAMINED // 2)
     unfinished = (
         job
-        for _, _, job in islice(_each_child(view, open_spawns, start), _MOST_EXAMINED)
-        if (job_row := job_table.get(view, keys.pack_id(job)))
-        and _state_of(job_row, executions.get(job_row[rows.JOB_LAST_EXECUTION])) not in _STATE_OF_ENDED.values()
+        for _, _, job, job_row, execution_row in islice(_each_child(view, open_spawns, start), _MOST_EXAMINED)
+        if job_row and _state_of(job_row, execution_row) not in _STATE_OF_ENDED.values()
     )
     return list(islice(unfinished, most))
 

@@ -6,13 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.state.queries.executions import get_execution, get_result
 from raftsched.store.executions import families
-from tests.unit.state.support.machines import (
-    DEAD_LETTER,
-    SNOOZED,
-    SUCCEEDED,
-    Node,
-    ack_command,
-)
+from tests.unit.state.support.machines import DEAD_LETTER, SNOOZED, SUCCEEDED, Node, ack_command
 from tests.unit.state.support.parents import Parent
 
 

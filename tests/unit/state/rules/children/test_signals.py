@@ -2,23 +2,12 @@
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import (
-    ExecutionNotFound,
-    InvalidField,
-    JobNotFound,
-    JobStateForbids,
-    SignalConflict,
-)
+from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, JobStateForbids, SignalConflict
 from raftsched.state.results import Signalled, WaitChecked
+from raftsched.store import keys
 from raftsched.store.executions import families
-from raftsched.v1.child_pb2 import (
-    WAIT_OUTCOME_DONE,
-    WAIT_OUTCOME_SUSPEND,
-)
-from tests.unit.state.support.machines import (
-    SNOOZED,
-    Node,
-)
+from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND
+from tests.unit.state.support.machines import SNOOZED, Node, cancel_command
 from tests.unit.state.support.parents import Parent
 
 
@@ -54,6 +43,20 @@ def test_each_execution_of_a_recurring_job_has_its_own_signals(node: Node) -> No
     node.advance(1_000)
     parent.lease()
     assert parent.check(signal="s") == WAIT_OUTCOME_SUSPEND
+
+
+def test_a_dead_letter_takes_signals_while_it_can_be_replayed(node: Node) -> None:
+    parent = Parent(node)
+    parent.spawn(1)
+    node.fail(parent.token, [first := parent.id], permanent=True)
+    node.want(Signalled, command_pb2.SignalJob(job=parent.job, signal="before"))
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(first)))
+    node.want(Signalled, command_pb2.SignalJob(execution=first, signal="after"))
+    parent.lease()
+    assert parent.check(signal="before") == parent.check(signal="after") == WAIT_OUTCOME_DONE
+    node.fail(parent.token, [parent.id], permanent=True)
+    node.do(cancel_command(parent.job))
+    node.refused(JobStateForbids, command_pb2.SignalJob(job=parent.job, signal="late"))
 
 
 def test_signals_are_limited(node: Node) -> None:

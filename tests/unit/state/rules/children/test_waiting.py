@@ -3,9 +3,7 @@
 import pytest
 
 from raftsched.model import limits
-from raftsched.model.errors import (
-    InvalidField,
-)
+from raftsched.model.errors import InvalidField
 from raftsched.state.results import WaitChecked
 from raftsched.store.executions import families
 from raftsched.v1.child_pb2 import (
@@ -14,15 +12,7 @@ from raftsched.v1.child_pb2 import (
     WAIT_OUTCOME_SUSPEND,
     WAIT_OUTCOME_TIMED_OUT,
 )
-from tests.unit.state.support.machines import (
-    ALL_SHARDS,
-    MINUTE_MS,
-    PENDING,
-    SNOOZED,
-    SUCCEEDED,
-    Node,
-    cancel_command,
-)
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, PENDING, SNOOZED, SUCCEEDED, Node, cancel_command
 from tests.unit.state.support.parents import Parent
 
 
