@@ -34,8 +34,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
     )
     jobs = [one for one in (cancellation.find_cancellable(context, *item) for item in named.items()) if one is not None]
-    is_over = not jobs and not cancelling.has_open_family(context, job_row[rows.JOB_LAST_EXECUTION])
-    if is_over and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+    if not (jobs or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or cancelling.keeps_children(context, command.job)):
         raise JobFinished(job=str(command.job))
     in_flight = sorted((execution for one in jobs for execution in one.in_flight), reverse=True)
     parents = {execution_key for execution_key, _ in in_flight if cancelling.has_open_family(context, execution_key)}

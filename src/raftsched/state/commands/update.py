@@ -188,9 +188,9 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
             "be changed; create another job",
             job=str(command.job),
         )
-    runs_again = command.changes_schedule and (settings.schedules or state == rows.JOB_COMPLETED)
+    recurs = command.changes_schedule and settings.schedules
     gets_name = command.changes_name and settings.jobs[0].name
-    if (runs_again or gets_name) and families.range_of(context.writer, command.job):
+    if (recurs or gets_name) and families.range_of(context.writer, command.job):
         raise JobStateForbids("a child job runs once, and has no name", job=str(command.job))
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
     if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, job_key):

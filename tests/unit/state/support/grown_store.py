@@ -15,6 +15,7 @@ from raftsched.model.grants import token_hash
 from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.state.results import JobsCreated, Leased, Rejected
 from raftsched.store import id_columns, keys
+from raftsched.store.executions import families
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2, job_pb2, limit_pb2
 from tests.unit.state.support import backfills, calendars
@@ -50,6 +51,7 @@ def grow(directory: Path, size: int) -> dict[str, Any]:
     with closing(node.machine):
         job = _add_history(node, size)
         _add_resources(node, size, job)
+        _add_families(node, size)
         _add_backlog(node, size)
         examples = _examples(node, job)
         node.machine.commit()
@@ -102,6 +104,24 @@ def _add_resources(node: Node, size: int, job: int) -> None:
     _do(node, backfills.create(node, job, backfills.earlier(size), interval_ms=HOUR_MS))
 
 
+def _add_families(node: Node, size: int) -> None:
+    """Adds parents that wait, each with a child and a signal."""
+    node.create(size, queue="parents")
+    while (due_ms := node.machine.next_due_ms(ALL_SHARDS)) is not None and due_ms <= node.now_ms:
+        node.fire()
+    block = node.lease(node.open_session("parents", ttl_ms=HOUR_MS), size, "parents")
+    _do(node, *[_spawn(execution, block.token) for execution in block.executions])
+    _do(node, *[command_pb2.SignalJob(job=job, signal="text") for job in block.jobs])
+    node.ack(block.token, block.executions)
+    while families.has_work(node.machine.view()):
+        node.tick()
+
+
+def _spawn(execution: int, token: int, key: str = "") -> command_pb2.SpawnChildren:
+    create = create_command(due_ms=START_MS + DAY_MS)
+    return command_pb2.SpawnChildren(execution=execution, token=token, key=key, upload=1, create=create, last=True)
+
+
 def _add_backlog(node: Node, size: int) -> None:
     """Adds ready executions: in one lane, of many tenants, with many keys, and with one key that all tenants share."""
     names = [f"n{number}" for number in range(size)]
@@ -150,6 +170,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         command_pb2.CreateBulkAction(action=_BULK_ACTION, key="first", fingerprint=bytes(16)),
         command_pb2.PauseJob(job=one_off),
         _filled(OPERATIONS["claim_key"], usual),
+        _spawn(block.executions[0], block.token),
     )
     times = id_columns.pack_ids([node.now_ms] * _LIMIT)
     dead_letters = {"executions": id_columns.pack_ids(dead.executions)}
@@ -179,6 +200,9 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},
+        "spawn_children": _spawn(block.executions[0], block.token, "new"),
+        "cancel_children": {"spawn": 1},
+        "signal_job": {"signal": "text"},
         "create_bulk_action": {"action": _BULK_ACTION},
     }
     return {

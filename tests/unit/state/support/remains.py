@@ -29,6 +29,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Rejected, Result
 from raftsched.state.rules.jobs.declarations import would_be_recreated
 from raftsched.store import keys, rows
+from raftsched.store.executions import families
 from raftsched.store.jobs import declarations
 from raftsched.v1 import access_pb2
 from tests.unit.state.support.machines import Node
@@ -86,14 +87,23 @@ class _Ending(Node):
             self._must(command_pb2.CloseSession(session=session))
         self._run_until_idle()
         # Downstream jobs come first, because the end of an upstream may start them.
-        for job in sorted(self._jobs(), reverse=True):
+        # Children come last, because their parents need them.
+        for job in sorted(self._jobs(), key=lambda job: job if families.range_of(self.machine.view(), job) else -job):
             if deletes:
-                self._must(command_pb2.DeleteJob(job=job))
+                self._delete(job)
             elif not self._is_dead_step(job):
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
         self._cancel_started_steps()
         for key, _ in self.table("dead_letters") if not deletes else ():
             self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+
+    def _delete(self, job: int) -> None:
+        if is_parent := any(families.of_job(self.machine.view(), job)):
+            self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
+            self._run_until_idle()
+        self._must(command_pb2.DeleteJob(job=job))
+        if is_parent:
+            self._run_until_idle()
 
     def _cancel_started_steps(self) -> None:
         """Cancels the spared steps that have got a run since, which would otherwise wait for a worker for ever.

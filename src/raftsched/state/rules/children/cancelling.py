@@ -61,7 +61,7 @@ def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
 def cancel_below_job(context: ApplyContext, job_key: bytes) -> None:
     """Cancels the job's open families. This reaches those of its dead letters, which no revocation does."""
     job = keys.unpack_id(job_key)
-    if newest := next(families_from(context, job, context.state.executions), None):
+    if newest := next(_newest_families(context, job), None):
         family_walks.begin(context.writer, context.index, Walk(Action.CANCEL_JOB, job), (newest.id, 0))
 
 
@@ -141,6 +141,15 @@ def has_open_family(context: ApplyContext, execution_key: bytes) -> bool:
     return family.children > 0 or execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
 
 
+def keeps_children(context: ApplyContext, job: int) -> bool:
+    """Whether a cancel of the job has children to reach, even if the job itself has nothing left to run."""
+    return any(one.children and kept_children.is_open(context, one) for one in _newest_families(context, job))
+
+
+def _newest_families(context: ApplyContext, job: int) -> Iterator[Family]:
+    return islice(families_from(context, job, context.state.executions), HISTORY_SEARCH_MAX)
+
+
 def check_deletable(context: ApplyContext, job: int) -> None:
     """Raises JobStateForbids if the job's parent needs it, or if it has children that a cancel has yet to end."""
     if parent := kept_children.keepers(context, [job]).get(job):
@@ -148,7 +157,7 @@ def check_deletable(context: ApplyContext, job: int) -> None:
             f"the job is a child of job {parent.job}, which still needs it; wait for that job, or delete it first",
             job=str(job),
         )
-    for family in islice(families_from(context, job, context.state.executions), HISTORY_SEARCH_MAX):
+    for family in _newest_families(context, job):
         if family_walks.exists(context.writer, Action.CANCEL, family.id):
             raise JobStateForbids("the job's children are still being cancelled; try again", job=str(job))
         spawns = families.spawns(context.writer, family.id) if kept_children.is_open(context, family) else ()
