@@ -203,6 +203,6 @@ class Writer:
 def has_at_least(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:
     """Whether at least `count` keys, which must be 1 or more, have this prefix. A thousand keys take about 0.1 ms."""
     cursor = writer.cursor(table)
-    if not cursor.set_range(prefix):
+    if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return False
     return next(islice(cursor.iternext(values=False), count - 1, None), b"").startswith(prefix)

@@ -7,6 +7,7 @@ microseconds; see search/steps.py.
 import copy
 import sys
 from collections.abc import Iterator
+from functools import cache
 from itertools import islice, takewhile
 
 from raftsched.model import levels
@@ -15,12 +16,16 @@ from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.backfills import running_backfill
+from raftsched.state.queries.children import parent_of
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
-from raftsched.state.queries.search.matchers import LOOKUP_COST
+from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher, JobMatcher
 from raftsched.state.queries.search.steps import Step, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
+from raftsched.store.executions.families import Family
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import bulk_pb2, job_pb2
 
@@ -53,6 +58,43 @@ _WINDOW_GROWTH = 4
 
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
     """Scans for the action's items from `newest_id` down. A step's position is the newest id yet to be scanned."""
+    scan = _matches(view, action, newest_id)
+    is_cancel = action.kind in (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS)
+    return _without_descendants(view, action, scan) if is_cancel and view.cursor(view.tables.families).first() else scan
+
+
+def _without_descendants(view: View, action: bulk_pb2.BulkAction, scan: Iterator[Step[int]]) -> Iterator[Step[int]]:
+    """Omits the items that the cancel of another item, their ancestor, will reach.
+
+    Cancelling them first would end their parent's wait, and so start its next stage.
+    """
+    reader, on_executions = ExecutionReader(view), action.kind in ON_EXECUTIONS
+    job_matcher, execution_matcher = JobMatcher(view, action.jobs), ExecutionMatcher(view, action.executions)
+
+    @cache
+    def covers(family: Family | None) -> bool:
+        if family is None:
+            return False
+        execution_row, job_key = reader.get(keys.pack_id(family.execution)), keys.pack_id(family.job)
+        job_row = job_table.get(view, job_key)
+        if not execution_row or not job_row or execution_row[rows.EXECUTION_STATUS] in TERMINAL:
+            is_item = False
+        elif on_executions:
+            is_in_range = not action.HasField("newest_id") or family.execution <= action.newest_id
+            is_item = is_in_range and execution_matcher.matches(family.execution, execution_row)
+        else:
+            is_item = derived_state(view, job_row) in STATES[action.kind] and job_matcher.matches(job_key, job_row)
+        return is_item or covers(parent_of(view, family.job))
+
+    for step in scan:
+        item, row = step.found or (0, b"")
+        if item and covers(parent_of(view, rows.number_at(row, rows.EXECUTION_JOB) if on_executions else item)):
+            yield Step(item - 1, step.cost + 2 * LOOKUP_COST)
+        else:
+            yield step
+
+
+def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
     states = STATES[action.kind]
     if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
         states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}

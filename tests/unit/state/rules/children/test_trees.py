@@ -11,11 +11,12 @@ from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForb
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import family_walks
+from raftsched.state.queries.bulk_search import find_items
 from raftsched.state.queries.children import counts_of
 from raftsched.state.results import Done, JobCancelled, JobChanged, JobsCreated, Rejected, Replayed
 from raftsched.store import keys
 from raftsched.store.executions import families
-from raftsched.v1 import child_pb2, job_pb2
+from raftsched.v1 import bulk_pb2, child_pb2, job_pb2
 from tests.unit.state.support import remains
 from tests.unit.state.support.graphs import graph_command
 from tests.unit.state.support.machines import START_MS, Node
@@ -106,8 +107,10 @@ def test_a_cancel_reaches_all_descendants_and_none_starts_meanwhile(
     node: Node, before: Callable[[Parent], None], cancel: Callable[[Parent], Any]
 ) -> None:
     root = Parent(node, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
-    root.spawn(12)
+    root.spawn(8, last=False)
+    root.spawn(4, offset=8, due_ms=START_MS + 1)
     root.run_children(8)
+    node.advance(1)
     dead, returned, running = next_child(root), next_child(root), next_child(root)
     for child in (dead, returned, running):
         child.spawn(2)
@@ -118,6 +121,7 @@ def test_a_cancel_reaches_all_descendants_and_none_starts_meanwhile(
     before(root)
 
     assert not isinstance(node.do(cancel(root)), Rejected)
+    node.machine.commit()
     node.reopen()
     assert not node.lease(root.session, 100, CHILDREN).executions
     assert running.check() == child_pb2.WAIT_OUTCOME_SUSPEND
@@ -136,6 +140,19 @@ def test_the_workers_of_a_cancelled_parent_and_of_its_child_are_told_to_stop(nod
     child = next_child(root)
     node.want(JobCancelled, cancel_job(root))
     assert [one.executions for one in node.effects.leases_ended] == [[root.id], [child.id]]
+
+
+@pytest.mark.parametrize("kind", [bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS])
+def test_a_bulk_cancel_takes_a_tree_by_its_topmost_match(node: Node, kind: bulk_pb2.BulkKind) -> None:
+    root = Parent(node)
+    root.spawn(1)
+    next_child(root).spawn(2)
+    node.fire()
+    for queue, expected in (("", [1]), (CHILDREN, [2])):
+        action = bulk_pb2.BulkAction(kind=kind, newest_id=4)
+        (action.jobs if kind == bulk_pb2.BULK_KIND_CANCEL_JOBS else action.executions).queue = queue
+        items, passed = find_items(node.machine.view(), action, 0, limit=100, max_cost=10_000)
+        assert (list(items), passed) == (expected, 4)
 
 
 def test_a_cancelled_spawn_spares_the_others_and_does_not_fail_the_parent(node: Node) -> None:
@@ -203,9 +220,11 @@ def test_ending_a_workflow_cancels_the_children_of_its_steps(
 
 def test_a_replay_keeps_successes_replays_dead_letters_at_every_depth_and_forgets_timeouts(node: Node) -> None:
     root = Parent(node)
-    root.spawn(8)
+    root.spawn(7, last=False)
+    root.spawn(1, offset=7, due_ms=START_MS + 1)
     assert root.check(timeout_ms=0) == child_pb2.WAIT_OUTCOME_TIMED_OUT
     root.run_children(7)
+    node.advance(1)
     child = next_child(root)
     child.spawn(1)
     root.finish()
