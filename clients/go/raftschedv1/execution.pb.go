@@ -375,7 +375,7 @@ type Execution struct {
 	Discarded bool `protobuf:"varint,19,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// A human-readable sentence on why the execution stays PENDING: no worker serves its queue or has its handler, or it
 	// is suspected of crashing workers. Empty while it only waits behind other executions or is throttled by a limit. Set
-	// by GetExecution and ListExecutions.
+	// by GetExecution and ListExecutions. While `waiting` is set, it says what the execution waits for.
 	WaitReason string `protobuf:"bytes,20,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// The job's name; empty if it has none.
 	JobName string `protobuf:"bytes,21,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`

@@ -25,7 +25,7 @@ COMMENTS = {
     'raftsched.v1.Execution.attempts': 'Up to 11 of the newest attempts, oldest first, including a running or successful attempt. Set only by GetExecution.',
     'raftsched.v1.Execution.cancel_requested': 'True if a caller has asked to cancel the execution, and its worker was notified.',
     'raftsched.v1.Execution.discarded': 'True for a dead letter that was discarded.',
-    'raftsched.v1.Execution.wait_reason': 'A human-readable sentence on why the execution stays PENDING: no worker serves its queue or has its handler, or it is suspected of crashing workers. Empty while it only waits behind other executions or is throttled by a limit. Set by GetExecution and ListExecutions.',
+    'raftsched.v1.Execution.wait_reason': 'A human-readable sentence on why the execution stays PENDING: no worker serves its queue or has its handler, or it is suspected of crashing workers. Empty while it only waits behind other executions or is throttled by a limit. Set by GetExecution and ListExecutions. While `waiting` is set, it says what the execution waits for.',
     'raftsched.v1.Execution.job_name': "The job's name; empty if it has none.",
     'raftsched.v1.Execution.workflow_id': "For a workflow's step: the workflow, its name if it has one, and the step's name.",
     'raftsched.v1.Execution.error_class': 'The class of `error`, as the worker reported it.',

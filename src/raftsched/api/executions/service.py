@@ -86,7 +86,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
 
     def _with_wait_reason(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
         execution = execution_message(record)
-        execution.wait_reason = execution_wait_reason(view, self._core.machine.worker_groups_of, record.row)
+        execution.wait_reason = execution_wait_reason(view, self._core.machine.worker_groups_of, record)
         return execution
 
     async def ListSkippedOccurrences(

@@ -1,11 +1,13 @@
 """Determines whether a dead letter can be replayed, so that `raftsched why` suggests only commands that will work.
 
-A dead letter cannot be replayed once it has been discarded or replayed, or once its job is cancelled or deleted.
+A dead letter cannot be replayed once it has been discarded or replayed, once its job is cancelled or deleted, or once
+its tree of parents and children is cancelled.
 """
 
 from raftsched.api.explain.context import ExplainContext
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.children import is_in_cancelled_tree
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.steps import take
@@ -29,6 +31,12 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if _is_cancelled_or_gone(ctx, row.job):
         remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
+    if is_in_cancelled_tree(ctx.view, row.job, record.id):
+        remedy = "its tree of jobs was cancelled, so it cannot be replayed; discard it"
+        return remedy, f"dead-letter discard {record.id}"
+    if record.children and record.children.failed:
+        remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
+        return remedy, f"execution tree {record.id} --failed"
     if level_of(ctx.view) >= levels.LEVEL_4 and last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
     if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
@@ -46,7 +54,7 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
         record = get_execution(ctx.view, record.row.replayed_as)
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
-    return not _is_cancelled_or_gone(ctx, record.row.job)
+    return not (_is_cancelled_or_gone(ctx, record.row.job) or is_in_cancelled_tree(ctx.view, record.row.job, record.id))
 
 
 def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:

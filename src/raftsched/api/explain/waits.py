@@ -1,8 +1,9 @@
 """Explains an execution that waits for its children or for a signal, and a child that was cancelled with its tree."""
 
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation
-from raftsched.state.queries.children import some_unfinished
+from raftsched.state.queries.children import awaited_spawns, some_unfinished
 from raftsched.state.queries.executions import ExecutionRecord
+from raftsched.state.queries.wait_reasons import describe_wait
 from raftsched.store.executions import families
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -25,22 +26,16 @@ def cancelled_with_tree(ctx: ExplainContext, job: int, subject: str) -> Explanat
 def explain_wait(ctx: ExplainContext, record: ExecutionRecord, wait: families.Wait, subject: str) -> Explanation:
     until_ms = wait.deadline_ms if wait.deadline_ms != families.NEVER_MS else None
     timeout = f"; the wait times out on {ctx.ahead(until_ms)}" if until_ms else ""
+    summary = f"{subject} {describe_wait(ctx.view, record.id, wait)}{timeout}"
     if wait.signal:
-        summary = f'{subject} waits for the signal "{wait.signal}"{timeout}'
         command = command_with_name(f"execution signal {record.id}", wait.signal)
         return make_explanation("WAITS_FOR_SIGNAL", summary, "send the signal", command, until_ms=until_ms)
-    family = families.of_execution(ctx.view, record.id)
-    assert family is not None
-    spawns = families.spawns(ctx.view, family.id, wait.after_spawn, wait.through_spawn)
-    counts, blocking = families.Counts.of(spawns), some_unfinished(ctx.view, spawns, MAX_BLOCKING)
-    verb = "has returned, and waits" if wait.returned else "waits"
-    children = f"{counts.unfinished:,} of {counts.total:,} {'child' if counts.total == 1 else 'children'}"
-    failed = f"; {counts.failed:,} failed" if counts.failed else ""
+    blocking = some_unfinished(ctx.view, awaited_spawns(ctx.view, record.id, wait), MAX_BLOCKING)
     return make_explanation(
         "WAITS_FOR_CHILDREN",
-        f"{subject} {verb} for {children}{failed}{timeout}",
+        summary,
         "see what an unfinished child is doing",
-        f"why {blocking[0]}" if blocking else f"job list --parent {record.row.job}",
+        f"why {blocking[0]}" if blocking else f"execution tree {record.id}",
         until_ms=until_ms,
         blocking_job_ids=blocking,
     )

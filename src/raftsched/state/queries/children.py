@@ -51,9 +51,16 @@ def waiting_of(view: View, execution: int, row: rows.ExecutionRow) -> Wait | Non
     return families.wait_under(view, execution, row.token) if row.status == ExecutionState.SNOOZED else None
 
 
-def sealed_spawn(view: View, execution: int, key: str) -> Spawn | None:
+def awaited_spawns(view: View, execution: int, wait: Wait) -> list[Spawn]:
     family = families.of_execution(view, execution)
-    return families.spawn_of_key(view, family.id, key) if family else None
+    return families.spawns(view, family.id, wait.after_spawn, wait.through_spawn) if family else []
+
+
+def is_in_cancelled_tree(view: View, job: int, execution: int) -> bool:
+    """Whether a cancel has reached the execution's own family, or the spawn or family in which its job is a child."""
+    siblings = families.range_of(view, job)
+    spawn = families.get_spawn(view, siblings.family, siblings.spawn) if siblings else None
+    return any(one and one.cancelled for one in (families.of_execution(view, execution), spawn, parent_of(view, job)))
 
 
 def list_children(

@@ -1,4 +1,4 @@
-"""Explains why a due job or execution does not start, if the reason is a lack of suitable workers."""
+"""Explains why a due job or execution does not run, if it lacks suitable workers or is suspended in a wait."""
 
 from collections.abc import Callable, Sequence
 
@@ -6,17 +6,22 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import HandlerSet, describe_unserved, unserved_reason
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.children import awaited_spawns
+from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.queries.jobs import JobRecord, get_profile
-from raftsched.store import keys, rows
+from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.executions.families import Counts, Wait
 
 # A function that returns the distinct sets of handlers that workers offer for a queue.
 WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
 
 
-def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, row: rows.ExecutionRow) -> str:
-    """Returns why no worker can take a PENDING execution; empty if it only waits in its queue or for a limit."""
+def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: ExecutionRecord) -> str:
+    """Returns what the execution awaits, or why no worker can take it; empty if it is only queued or throttled."""
+    if record.waiting:
+        return describe_wait(view, record.id, record.waiting)
+    row = record.row
     if row.status != ExecutionState.PENDING:
         return ""
     reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
@@ -27,12 +32,24 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, row: row
 
 
 def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord) -> str:
-    """Returns why no worker can take the job's newest execution, or its due occurrence that has not fired yet."""
+    """Returns the reason of the job's newest execution, or of its due occurrence that has not fired yet."""
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
-    reason = execution_wait_reason(view, worker_groups_of, newest.row) if newest is not None else ""
+    reason = execution_wait_reason(view, worker_groups_of, newest) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
         return _lack_of_workers(worker_groups_of, job.profile)
     return reason
+
+
+def describe_wait(view: View, execution: int, wait: Wait) -> str:
+    """Returns words such as "waits for 12 of 600 children; 2 failed"."""
+    if wait.signal:
+        return f'waits for the signal "{wait.signal}"'
+    counts = Counts.of(awaited_spawns(view, execution, wait))
+    verb = "has returned, and waits" if wait.returned else "waits"
+    failed = f"; {counts.failed:,} failed" if counts.failed else ""
+    return (
+        f"{verb} for {counts.unfinished:,} of {counts.total:,} {'child' if counts.total == 1 else 'children'}{failed}"
+    )
 
 
 def _lack_of_workers(worker_groups_of: WorkerGroupsOf, profile: command_pb2.Profile) -> str:

@@ -83,6 +83,11 @@ class Cell:
     # Whether the step must have succeeded although its record is gone, because a downstream that requires it started.
     has_succeeded: bool = False
 
+    @classmethod
+    def of(cls, execution: ExecutionRecord) -> "Cell":
+        """A step that waits for children or a signal is still running, although its execution is SNOOZED."""
+        return cls(states.RUN_STATE_RUNNING if execution.waiting else _OF_EXECUTION[execution.row.status], execution)
+
 
 @dataclass(frozen=True, slots=True)
 class Run:
@@ -205,7 +210,7 @@ class Graph:
                 execution = execution_record(self.view, node.row.last_execution, execution_row, {})
                 if has_missed_deadline(self.view, execution.row):
                     return Cell(states.RUN_STATE_SKIPPED, execution, execution_pb2.SKIP_REASON_START_DEADLINE)
-                return Cell(_OF_EXECUTION[execution.row.status], execution)
+                return Cell.of(execution)
             if node.row.state == rows.JOB_BLOCKED_PAUSED and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
@@ -333,7 +338,7 @@ def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> di
 
 def _cell(record: OccurrenceRecord) -> Cell:
     if record.execution is not None:
-        return Cell(_OF_EXECUTION[record.execution.row.status], record.execution)
+        return Cell.of(record.execution)
     if record.queued:
         return Cell(states.RUN_STATE_WAITING)
     is_unmet = record.skipped == execution_pb2.SKIP_REASON_UPSTREAM

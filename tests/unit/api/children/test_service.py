@@ -1,0 +1,251 @@
+"""ChildService over a real channel, and families in the other services."""
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.client import AccessMode, Client, JobNotFound, JobSpec, Node, Role
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.retry import WAITING_CLASS
+from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, child_pb2, child_pb2_grpc, execution_pb2, job_pb2, workflow_pb2
+from tests.unit.api.access.support import bearer, two_teams
+from tests.unit.api.explain.support import why
+from tests.unit.api.harness import Harness
+from tests.unit.api.http.support import serving_http
+from tests.unit.api.support import Api, refused, running_api
+
+PART = {"handler": "part", "queue": "parts"}
+
+
+@dataclass
+class Parent:
+    """Makes the calls of a running handler."""
+
+    api: Api
+    job: int
+    execution: int
+    token: int
+    secret: str = ""
+
+    async def call(self, name: str, **fields: Any) -> Any:
+        kind = getattr(child_pb2, f"{name}Request")
+        own = {"execution_id": self.execution, "token": self.token, "upload": 1, "last": True}
+        request = kind(**{key: value for key, value in own.items() if key in kind.DESCRIPTOR.fields_by_name} | fields)
+        method = getattr(child_pb2_grpc.ChildServiceStub(self.api.channel), name)
+        return await method(request, metadata=bearer(self.secret) if self.secret else ())
+
+    async def spawn(self, *jobs: dict[str, Any], **fields: Any) -> list[int]:
+        spawned = await self.call("SpawnChildren", jobs=jobs, **fields)
+        return [child.job_id for child in (await self.call("ListChildren", spawn=spawned.spawn)).children]
+
+    async def suspend(self, **wait: Any) -> None:
+        assert (await self.call("CheckWait", **wait)).outcome == child_pb2.WAIT_OUTCOME_SUSPEND
+        snooze = command_pb2.FailedExecution(
+            execution=self.execution, token=self.token, snooze=True, retry_after_ms=1, error_classes=[WAITING_CLASS]
+        )
+        self.api.core.apply(command_pb2.Command(fail={"failures": [snooze]}))
+        self.api.core.machine.commit()
+
+
+async def start(api: Api, client: Client, **settings: Any) -> Parent:
+    job = await client.create("parent", queue="parents", **settings)
+    api.core.fire()
+    leased = api.core.lease(api.core.open_session(queues=("parents",)), ("parents",))
+    return Parent(api, job.id, leased.executions[0], leased.token)
+
+
+@pytest.fixture
+async def parent(api: Api, sdk: Client) -> Parent:
+    return await start(api, sdk, name="order", labels={"team": "a"})
+
+
+async def test_children_inherit_what_they_do_not_set(api: Api) -> None:
+    labels = {"team": "a", "mail": "7", "raftsched.application": "x", "raftsched/metrics": "true"}
+    async with Client([api.address], "shop") as client:
+        parent = await start(api, client, tenant="acme", labels=labels)
+        ids = await parent.spawn(PART, {**PART, "tenant": "other", "labels": {"team": "b"}})
+        jobs = [await client.get(job) for job in (*ids, *await parent.spawn(PART, key="alone"))]
+    inherited = ("shop", "acme", {"team": "a", "mail": "7"})
+    own = ("shop", "other", {"team": "b", "mail": "7"})
+    assert [(job.namespace, job.tenant, job.labels) for job in jobs] == [inherited, own, inherited]
+
+
+async def test_invalid_requests_name_their_field_and_never_reach_the_log(parent: Parent) -> None:
+    odd_children = {
+        "name": "n",
+        "cron": {"expression": "* * * * *"},
+        "interval": {"every": {"seconds": 5}},
+        "dependencies": {"job_ids": [1]},
+        "namespace": "other",
+        "queue": "No Such",
+        "labels": {f"l{number}": "" for number in range(limits.LABELS_MAX_COUNT)},
+    }
+    cases: list[tuple[str, dict[str, Any], str]] = [
+        *(
+            ("SpawnChildren", {"jobs": [PART, {**PART, key: odd}]}, f"jobs[1].{key}")
+            for key, odd in odd_children.items()
+        ),
+        ("SpawnChildren", {"jobs": [PART] * 1_001}, "jobs"),
+        ("SpawnChildren", {"jobs": [{**PART, "payload": bytes(60_000)}] * 18}, "jobs"),
+        ("SpawnChildren", {"key": "k" * 201}, "key"),
+        ("SpawnChildren", {"upload": 0}, "upload"),
+        ("CheckWait", {"token": 0}, "token"),
+        ("CheckWait", {"signal": "paid", "fail_fast": True}, "signal"),
+        ("CheckWait", {"after_spawn": 1}, "after_spawn"),
+        ("CheckWait", {"timeout": {"seconds": -1}}, "timeout"),
+        ("CancelChildren", {}, "spawn"),
+        ("ListChildren", {"page_token": "x"}, "page_token"),
+        ("SignalJob", {}, "signal"),
+        ("SignalJob", {"signal": "s", "id": 1}, "execution_id"),
+        ("SignalJob", {"signal": "s", "execution_id": 0}, "id"),
+        ("SignalJob", {"signal": "s", "value": bytes(limits.SIGNAL_MAX_BYTES + 1)}, "value"),
+        ("SignalJob", {"signal": "s", "encoding": 300}, "encoding"),
+    ]
+    index = parent.api.core.machine.applied_index
+    for name, fields, field in cases:
+        async with refused() as error:
+            await parent.call(name, **fields)
+        assert (error.reason, error.field) == ("INVALID_FIELD", field)
+    async with refused() as error:
+        await parent.spawn(PART, token=parent.token + 1)
+    assert (error.reason, parent.api.core.machine.applied_index) == ("LEASE_OVER", index)
+
+
+async def test_jobs_executions_and_why_show_the_tree(api: Api, harness: Harness, parent: Parent) -> None:
+    children = await parent.spawn(*[PART] * 4)
+    await parent.suspend()
+    api.core.fire()
+    session = api.core.open_session(queues=("parts",))
+    api.core.succeed(api.core.lease(session, ("parts",), 1))
+    api.core.fail(failed := api.core.lease(session, ("parts",), 1))
+    found = await why(harness, parent.job, "WAITS_FOR_CHILDREN", "waits for 2 of 4 children; 1 failed.")
+    assert ([*found.blocking_job_ids], found.until) == (children[2:], None)
+    own, child = [
+        (await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=execution))).execution
+        for execution in (parent.execution, *failed.executions)
+    ]
+    own_job, child_job = [(await api.jobs.GetJob(job_pb2.GetJobRequest(id=one.job_id))).job for one in (own, child)]
+    assert own.children == own_job.children == job_pb2.ChildCounts(total=4, unfinished=2, succeeded=1, failed=1)
+    assert own.wait_reason == own_job.wait_reason == "waits for 2 of 4 children; 1 failed"
+    assert child.parent == child_job.parent == job_pb2.Parent(job_id=parent.job, execution_id=parent.execution)
+    assert [own.HasField(field) for field in ("waiting", "retry_time", "parent")] == [True, False, False]
+
+
+async def test_why_leads_from_a_cancelled_child_to_its_parent(harness: Harness, parent: Parent) -> None:
+    dead, *children = await parent.spawn({"handler": "h"}, PART, {**PART, "delay": {"seconds": 60}})
+    harness.core.fail(harness.lease_after())
+    await parent.call("CancelChildren", spawn=1)
+    assert "dead-letter discard" in (await why(harness, dead, "FAILED")).command
+    for child in children:
+        assert (await why(harness, child, "CANCELLED")).command == f"raftsched why --execution {parent.execution}"
+
+
+async def test_a_step_that_waits_is_running_and_fails_with_its_child(api: Api, harness: Harness) -> None:
+    workflow = await harness.client.create_workflow([Node("step", JobSpec("h"))])
+    leased = harness.lease_after()
+    await Parent(api, workflow.id, leased.executions[0], leased.token).spawn({"handler": "h"})
+    api.core.succeed(leased)
+    await why(harness, workflow.id, "WAITS_FOR_CHILDREN", "has returned, and waits for 1 of 1 child.")
+    run = await api.workflows.GetWorkflowRun(workflow_pb2.GetWorkflowRunRequest(id=workflow.id))
+    assert [node.state for node in run.nodes] == [workflow_pb2.RUN_STATE_RUNNING]
+    api.core.fail(harness.lease_after())
+    assert "tree" in (await why(harness, workflow.id, "FAILED")).command
+
+
+async def test_lists_and_bulk_actions_filter_by_parent(api: Api, sdk: Client, parent: Parent) -> None:
+    children = await parent.spawn(PART, PART, PART)
+    other = await start(api, sdk)
+    await other.spawn(PART, PART)
+    children += await parent.spawn(PART, PART, key="more")
+    await other.spawn(PART, key="more")
+    wanted = {"parent_job_id": parent.job}
+    for order, expected in (("JOB_ORDER_OLDEST", children), ("JOB_ORDER_NEWEST", children[::-1])):
+        pages = [await api.jobs.ListJobs(request := job_pb2.ListJobsRequest(filter=wanted, order=order, page_size=1))]
+        while pages[-1].next_page_token:
+            request.page_token = pages[-1].next_page_token
+            pages.append(await api.jobs.ListJobs(request))
+        assert [job.id for page in pages for job in page.jobs] == expected
+    fired = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(filter=wanted))
+    assert sorted(execution.job_id for execution in fired.executions) == children[:3]
+    for kind, side in (("BULK_KIND_CANCEL_JOBS", "jobs"), ("BULK_KIND_CANCEL_EXECUTIONS", "executions")):
+        preview = bulk_pb2.PreviewBulkActionRequest(action={"kind": kind, side: wanted})
+        assert (await bulk_pb2_grpc.BulkServiceStub(api.channel).PreviewBulkAction(preview)).count == len(children)
+    with pytest.raises(JobNotFound):
+        await anext(aiter(sdk.list(parent_job_id=99)))
+
+
+async def test_rest_sends_typed_signals_and_pages_children(api: Api, harness: Harness, parent: Parent) -> None:
+    children, path = await parent.spawn(PART, PART), f"/api/executions/{parent.execution}"
+    async with serving_http(api) as http:
+        first = await http.ok(f"GET {path}/children?limit=1")
+        second = await http.ok(f"GET {path}/children?cursor={first['next_cursor']}")
+        assert [int(child["job_id"]) for child in first["items"] + second["items"]] == children
+        for existed in (False, True):
+            assert (await http.ok("POST /api/jobs/order:signal", {"signal": "a", "value": 12}))["existed"] is existed
+        conflict = await http.send("POST /api/jobs/order:signal", {"signal": "a", "value": 13})
+        assert conflict.refusal == (409, "SIGNAL_CONFLICT")
+        await http.ok(f"POST {path}:signal", {"signal": "b", "value_text": "12"})
+        for name, expected in (
+            ("a", {"encoding": "JSON", "value": 12}),
+            ("b", {"encoding": "TEXT", "value_text": "12"}),
+        ):
+            checked = await http.ok(f"POST {path}:check-wait", {"signal": name, "token": str(parent.token)})
+            assert expected.items() <= checked.items()
+        records = (await http.ok(f"GET /api/audit?action=job.signal&job_id={parent.job}"))["items"]
+    assert [record["changes"][-1]["after"] for record in records] == ["2 bytes"] * 2
+    await parent.suspend(signal="paid", timeout={"seconds": 60})
+    await why(harness, parent.job, "WAITS_FOR_SIGNAL", '"paid"', "times out", "in 1m")
+
+
+async def test_full_disks_refuse_only_new_spawns(parent: Parent) -> None:
+    children = await parent.spawn(PART)
+    await parent.call("SpawnChildren", key="begun", jobs=[PART], last=False)
+    parent.api.core.takes_work = False
+    for fields in ({"key": "new", "jobs": [PART]}, {"key": "begun", "offset": 1}):
+        async with refused() as error:
+            await parent.call("SpawnChildren", **fields)
+        assert error.reason == "DISKS_NEARLY_FULL"
+    assert await parent.spawn(last=False) == await parent.spawn(PART) == children
+    await parent.call("SignalJob", signal="paid")
+    await parent.suspend()
+
+
+async def test_a_worker_spawns_within_its_namespace_and_queues(tmp_path: Path) -> None:
+    async with two_teams(tmp_path) as teams:
+        parent = await start(teams.api, teams.admin)
+        await teams.admin.create("downstream", queue="other", depends_on=[parent.job])
+        parent.secret = await teams.token(Role.WORKER, queues=["parents", "parts"])
+        assert await parent.spawn(PART)
+        for secret, job, reason in (
+            (parent.secret, {**PART, "queue": "other"}, "PERMISSION_DENIED"),
+            (await teams.token(Role.WORKER, queues=["parts"]), PART, "PERMISSION_DENIED"),
+            (await teams.token(Role.WORKER, "bank", queues=["*"]), PART, "EXECUTION_NOT_FOUND"),
+        ):
+            async with refused() as error:
+                await replace(parent, secret=secret).call("SpawnChildren", key="more", jobs=[job])
+            assert error.reason == reason
+        await teams.admin.set_access_mode(AccessMode.OBSERVE)
+        counts = [one.count for one in teams.api.server.guard.current_refusals()]
+        await parent.spawn(PART, key="observed")
+        assert [one.count for one in teams.api.server.guard.current_refusals()] == counts
+
+
+async def test_all_of_it_needs_level_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
+    async with running_api(tmp_path, level=levels.LEVEL_3) as api:
+        parent = Parent(api, 1, 1, 1)
+        action = {"kind": "BULK_KIND_CANCEL_JOBS", "jobs": {"parent_job_id": 1}}
+        for call in (
+            *map(parent.call, ("SpawnChildren", "CheckWait", "ListChildren")),
+            parent.call("CancelChildren", spawn=1),
+            parent.call("SignalJob", signal="paid"),
+            bulk_pb2_grpc.BulkServiceStub(api.channel).CreateBulkAction(
+                bulk_pb2.CreateBulkActionRequest(action=action)
+            ),
+        ):
+            async with refused() as error:
+                await call
+            assert error.reason == "NODE_TOO_OLD"
