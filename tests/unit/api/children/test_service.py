@@ -1,60 +1,18 @@
 """ChildService over a real channel, and families in the other services."""
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftsched.client import AccessMode, Client, JobNotFound, JobSpec, Node, Role
-from raftsched.internal.v1 import command_pb2
+from raftsched.client import AccessMode, Client, JobNotFound, Role
 from raftsched.model import levels, limits
-from raftsched.model.retry import WAITING_CLASS
-from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, child_pb2, child_pb2_grpc, execution_pb2, job_pb2, workflow_pb2
-from tests.unit.api.access.support import bearer, two_teams
-from tests.unit.api.explain.support import why
-from tests.unit.api.harness import Harness
+from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
+from tests.unit.api.access.support import two_teams
+from tests.unit.api.children.support import PART, Parent, start
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api, refused, running_api
-
-PART = {"handler": "part", "queue": "parts"}
-
-
-@dataclass
-class Parent:
-    """Makes the calls of a running handler."""
-
-    api: Api
-    job: int
-    execution: int
-    token: int
-    secret: str = ""
-
-    async def call(self, name: str, **fields: Any) -> Any:
-        kind = getattr(child_pb2, f"{name}Request")
-        own = {"execution_id": self.execution, "token": self.token, "upload": 1, "last": True}
-        request = kind(**{key: value for key, value in own.items() if key in kind.DESCRIPTOR.fields_by_name} | fields)
-        method = getattr(child_pb2_grpc.ChildServiceStub(self.api.channel), name)
-        return await method(request, metadata=bearer(self.secret) if self.secret else ())
-
-    async def spawn(self, *jobs: dict[str, Any], **fields: Any) -> list[int]:
-        spawned = await self.call("SpawnChildren", jobs=jobs, **fields)
-        return [child.job_id for child in (await self.call("ListChildren", spawn=spawned.spawn)).children]
-
-    async def suspend(self, **wait: Any) -> None:
-        assert (await self.call("CheckWait", **wait)).outcome == child_pb2.WAIT_OUTCOME_SUSPEND
-        snooze = command_pb2.FailedExecution(
-            execution=self.execution, token=self.token, snooze=True, retry_after_ms=1, error_classes=[WAITING_CLASS]
-        )
-        self.api.core.apply(command_pb2.Command(fail={"failures": [snooze]}))
-        self.api.core.machine.commit()
-
-
-async def start(api: Api, client: Client, **settings: Any) -> Parent:
-    job = await client.create("parent", queue="parents", **settings)
-    api.core.fire()
-    leased = api.core.lease(api.core.open_session(queues=("parents",)), ("parents",))
-    return Parent(api, job.id, leased.executions[0], leased.token)
 
 
 @pytest.fixture
@@ -114,47 +72,6 @@ async def test_invalid_requests_name_their_field_and_never_reach_the_log(parent:
     assert (error.reason, parent.api.core.machine.applied_index) == ("LEASE_OVER", index)
 
 
-async def test_jobs_executions_and_why_show_the_tree(api: Api, harness: Harness, parent: Parent) -> None:
-    children = await parent.spawn(*[PART] * 4)
-    await parent.suspend()
-    api.core.fire()
-    session = api.core.open_session(queues=("parts",))
-    api.core.succeed(api.core.lease(session, ("parts",), 1))
-    api.core.fail(failed := api.core.lease(session, ("parts",), 1))
-    found = await why(harness, parent.job, "WAITS_FOR_CHILDREN", "waits for 2 of 4 children; 1 failed.")
-    assert ([*found.blocking_job_ids], found.until) == (children[2:], None)
-    own, child = [
-        (await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=execution))).execution
-        for execution in (parent.execution, *failed.executions)
-    ]
-    own_job, child_job = [(await api.jobs.GetJob(job_pb2.GetJobRequest(id=one.job_id))).job for one in (own, child)]
-    assert own.children == own_job.children == job_pb2.ChildCounts(total=4, unfinished=2, succeeded=1, failed=1)
-    assert own.wait_reason == own_job.wait_reason == "waits for 2 of 4 children; 1 failed"
-    assert child.parent == child_job.parent == job_pb2.Parent(job_id=parent.job, execution_id=parent.execution)
-    assert [own.HasField(field) for field in ("waiting", "retry_time", "parent")] == [True, False, False]
-
-
-async def test_why_leads_from_a_cancelled_child_to_its_parent(harness: Harness, parent: Parent) -> None:
-    dead, *children = await parent.spawn({"handler": "h"}, PART, {**PART, "delay": {"seconds": 60}})
-    harness.core.fail(harness.lease_after())
-    await parent.call("CancelChildren", spawn=1)
-    assert "dead-letter discard" in (await why(harness, dead, "FAILED")).command
-    for child in children:
-        assert (await why(harness, child, "CANCELLED")).command == f"raftsched why --execution {parent.execution}"
-
-
-async def test_a_step_that_waits_is_running_and_fails_with_its_child(api: Api, harness: Harness) -> None:
-    workflow = await harness.client.create_workflow([Node("step", JobSpec("h"))])
-    leased = harness.lease_after()
-    await Parent(api, workflow.id, leased.executions[0], leased.token).spawn({"handler": "h"})
-    api.core.succeed(leased)
-    await why(harness, workflow.id, "WAITS_FOR_CHILDREN", "has returned, and waits for 1 of 1 child.")
-    run = await api.workflows.GetWorkflowRun(workflow_pb2.GetWorkflowRunRequest(id=workflow.id))
-    assert [node.state for node in run.nodes] == [workflow_pb2.RUN_STATE_RUNNING]
-    api.core.fail(harness.lease_after())
-    assert "tree" in (await why(harness, workflow.id, "FAILED")).command
-
-
 async def test_lists_and_bulk_actions_filter_by_parent(api: Api, sdk: Client, parent: Parent) -> None:
     children = await parent.spawn(PART, PART, PART)
     other = await start(api, sdk)
@@ -177,7 +94,7 @@ async def test_lists_and_bulk_actions_filter_by_parent(api: Api, sdk: Client, pa
         await anext(aiter(sdk.list(parent_job_id=99)))
 
 
-async def test_rest_sends_typed_signals_and_pages_children(api: Api, harness: Harness, parent: Parent) -> None:
+async def test_rest_sends_typed_signals_and_pages_children(api: Api, parent: Parent) -> None:
     children, path = await parent.spawn(PART, PART), f"/api/executions/{parent.execution}"
     async with serving_http(api) as http:
         first = await http.ok(f"GET {path}/children?limit=1")
@@ -196,8 +113,6 @@ async def test_rest_sends_typed_signals_and_pages_children(api: Api, harness: Ha
             assert expected.items() <= checked.items()
         records = (await http.ok(f"GET /api/audit?action=job.signal&job_id={parent.job}"))["items"]
     assert [record["changes"][-1]["after"] for record in records] == ["2 bytes"] * 2
-    await parent.suspend(signal="paid", timeout={"seconds": 60})
-    await why(harness, parent.job, "WAITS_FOR_SIGNAL", '"paid"', "times out", "in 1m")
 
 
 async def test_full_disks_refuse_only_new_spawns(parent: Parent) -> None:

@@ -1,0 +1,57 @@
+"""Explanations of parents, children and waits."""
+
+from raftsched.client import JobSpec, Node
+from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
+from tests.unit.api.children.support import PART, Parent, start
+from tests.unit.api.explain.support import why
+from tests.unit.api.harness import Harness
+from tests.unit.api.support import Api
+
+
+async def test_jobs_executions_and_why_show_the_tree(api: Api, harness: Harness) -> None:
+    parent = await start(api, harness.client)
+    children = await parent.spawn(*[PART] * 4)
+    await parent.suspend()
+    api.core.fire()
+    session = api.core.open_session(queues=("parts",))
+    api.core.succeed(api.core.lease(session, ("parts",), 1))
+    api.core.fail(failed := api.core.lease(session, ("parts",), 1))
+    found = await why(harness, parent.job, "WAITS_FOR_CHILDREN", "waits for 2 of 4 children; 1 failed.")
+    assert ([*found.blocking_job_ids], found.until) == (children[2:], None)
+    own, child = [
+        (await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=execution))).execution
+        for execution in (parent.execution, *failed.executions)
+    ]
+    own_job, child_job = [(await api.jobs.GetJob(job_pb2.GetJobRequest(id=one.job_id))).job for one in (own, child)]
+    assert own.children == own_job.children == job_pb2.ChildCounts(total=4, unfinished=2, succeeded=1, failed=1)
+    assert own.wait_reason == own_job.wait_reason == "waits for 2 of 4 children; 1 failed"
+    assert child.parent == child_job.parent == job_pb2.Parent(job_id=parent.job, execution_id=parent.execution)
+    assert [own.HasField(field) for field in ("waiting", "retry_time", "parent")] == [True, False, False]
+
+
+async def test_why_leads_from_a_cancelled_child_to_its_parent(api: Api, harness: Harness) -> None:
+    parent = await start(api, harness.client)
+    dead, *children = await parent.spawn({"handler": "h"}, PART, {**PART, "delay": {"seconds": 60}})
+    harness.core.fail(harness.lease_after())
+    await parent.call("CancelChildren", spawn=1)
+    assert "dead-letter discard" in (await why(harness, dead, "FAILED")).command
+    for child in children:
+        assert (await why(harness, child, "CANCELLED")).command == f"raftsched why --execution {parent.execution}"
+
+
+async def test_a_step_that_waits_is_running_and_fails_with_its_child(api: Api, harness: Harness) -> None:
+    workflow = await harness.client.create_workflow([Node("step", JobSpec("h"))])
+    leased = harness.lease_after()
+    await Parent(api, workflow.id, leased.executions[0], leased.token).spawn({"handler": "h"})
+    api.core.succeed(leased)
+    await why(harness, workflow.id, "WAITS_FOR_CHILDREN", "has returned, and waits for 1 of 1 child.")
+    run = await api.workflows.GetWorkflowRun(workflow_pb2.GetWorkflowRunRequest(id=workflow.id))
+    assert [node.state for node in run.nodes] == [workflow_pb2.RUN_STATE_RUNNING]
+    api.core.fail(harness.lease_after())
+    assert "tree" in (await why(harness, workflow.id, "FAILED")).command
+
+
+async def test_a_wait_for_a_signal_shows_its_name_and_timeout(api: Api, harness: Harness) -> None:
+    parent = await start(api, harness.client)
+    await parent.suspend(signal="paid", timeout={"seconds": 60})
+    await why(harness, parent.job, "WAITS_FOR_SIGNAL", '"paid"', "times out", "in 1m")
