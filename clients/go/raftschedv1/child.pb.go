@@ -86,7 +86,7 @@ type SpawnChildrenRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Tells the spawns of one execution apart. Up to 200 characters; may be empty.
+	// Distinguishes the spawns of one execution. Up to 200 characters; may be empty.
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Numbers the uploads under one lease, from 1. An upload discards the incomplete uploads of its key that have a
 	// smaller token or number, and their late pages are refused.

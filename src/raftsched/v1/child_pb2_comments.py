@@ -6,7 +6,7 @@ COMMENTS = {
     'raftsched.v1.ChildService.CancelChildren': 'Cancels the unfinished children of one spawn, with their descendants. That spawn can no longer fail its parent.',
     'raftsched.v1.ChildService.ListChildren': "Lists an execution's children in the order of spawning. A page may be short or empty, and still not be the last.",
     'raftsched.v1.ChildService.SignalJob': 'Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.',
-    'raftsched.v1.SpawnChildrenRequest.key': 'Tells the spawns of one execution apart. Up to 200 characters; may be empty.',
+    'raftsched.v1.SpawnChildrenRequest.key': 'Distinguishes the spawns of one execution. Up to 200 characters; may be empty.',
     'raftsched.v1.SpawnChildrenRequest.upload': 'Numbers the uploads under one lease, from 1. An upload discards the incomplete uploads of its key that have a smaller token or number, and their late pages are refused.',
     'raftsched.v1.SpawnChildrenRequest.offset': "The number of jobs in the upload's earlier pages. Send a page once the previous one is confirmed.",
     'raftsched.v1.SpawnChildrenRequest.jobs': "Up to 1,000 jobs, of up to 1 MiB together. An empty first page only asks whether the spawn exists. A child has no name, and runs once: at run_at, after delay, or else at once. It lives in its parent's namespace, and inherits the parent's tenant and labels where it sets none of its own.",
