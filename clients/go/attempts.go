@@ -106,7 +106,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 	outcome := &report{lease: l, ended: time.Now(), result: result, progress: l.sentProgress}
 	if err != nil {
 		failure := failureOf(err, tokens)
-		if s.draining && failure.Snooze && failure.RetryAfterMs == 1 {
+		if s.draining && failure.Snooze && failure.RetryAfterMs == 1 && err != ErrSuspended {
 			// The handler has yielded to the drain, which is an orderly release too.
 			failure.ErrorClass = shutdownClass
 		}

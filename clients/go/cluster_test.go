@@ -68,6 +68,33 @@ func TestOnErrorSeesFailuresButNoShutdown(t *testing.T) {
 	equal(t, len(failures), 0)
 }
 
+func TestMiddlewareCannotSwallowAWait(t *testing.T) {
+	ctx, client := t.Context(), testClient(t)
+	w := &Worker{Config: client.config, Queues: []string{"go-children"}, Concurrency: 1}
+	w.Middleware = append(w.Middleware, func(ctx context.Context, _ *Execution, next func(context.Context) error) error {
+		next(ctx)
+		return nil
+	})
+	square, squares := NewTask[int, int]("square", Queue("go-children")), NewTask[[]int, []int]("squares", Queue("go-children"))
+	square.Handle(w, func(_ context.Context, _ *Execution, n int) (int, error) { return n * n, nil })
+	squares.Handle(w, func(ctx context.Context, e *Execution, numbers []int) (results []int, _ error) {
+		children := must(square.Spawn(ctx, e, "", numbers))
+		defer children.Cancel(ctx)
+		if err := e.Wait(ctx); err != nil {
+			return nil, err
+		}
+		for result, err := range children.Results(ctx) {
+			results = append(results, must(result, err))
+		}
+		equal(t, client.SignalExecution(ctx, e.ID, "last", 7), nil)
+		return append(results, must(WaitSignal[int](ctx, e, "last"))), nil
+	})
+	ended := make(chan error)
+	go func() { ended <- w.Run(ctx) }()
+	t.Cleanup(func() { equal(t, <-ended, nil) })
+	equal(t, must(squares.Wait(ctx, client, must(squares.Create(ctx, client, []int{2, 3})).Id)), []int{4, 9, 7})
+}
+
 func TestAReplacedChannelLastsUntilItsStreamsEnd(t *testing.T) {
 	client := testClient(t)
 	ctx, cancel := context.WithCancel(t.Context())

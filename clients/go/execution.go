@@ -35,6 +35,7 @@ type Execution struct {
 
 	Handler, Namespace, Queue, Tenant, ContentType string
 	// Upstreams lists the jobs that this execution depends on. ExecutionId is 0 for an upstream that has not run.
+	// Error and ErrorClass say why an upstream has failed.
 	Upstreams []*pb.UpstreamExecution
 	// LastProgress is the JSON value of the latest progress that an earlier attempt reported, or nil.
 	LastProgress json.RawMessage
@@ -43,6 +44,7 @@ type Execution struct {
 	draining <-chan struct{}
 	progress atomic.Pointer[pb.ProgressReport]
 	reports  atomic.Uint64
+	flow     atomic.Pointer[flow]
 }
 
 // Client returns the worker's client, for example to create further jobs. It has the worker's token, whose role must
@@ -106,12 +108,16 @@ type Key struct {
 // result instead. After an error or a lost lease, the next attempt takes over the key and calls work again, although
 // the earlier call may have done a part of the work.
 func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, error)) (result T, err error) {
-	keys := pb.NewDedupServiceClient(e.client)
-	name := cmp.Or(key.Name, e.IdempotencyKey())
-	request := &pb.ClaimRequest{Namespace: e.Namespace, Key: name, Token: e.Token, ExecutionId: e.ID}
+	request := &pb.ClaimRequest{Key: cmp.Or(key.Name, e.IdempotencyKey())}
 	if key.Keep != 0 {
 		request.Keep = durationpb.New(key.Keep)
 	}
+	return dedup(ctx, e, request, work)
+}
+
+func dedup[T any](ctx context.Context, e *Execution, request *pb.ClaimRequest, work func() (T, error)) (result T, err error) {
+	keys, name := pb.NewDedupServiceClient(e.client), request.Key
+	request.Namespace, request.Token, request.ExecutionId = e.Namespace, e.Token, e.ID
 	claim, err := keys.Claim(ctx, request)
 	switch {
 	case err != nil:

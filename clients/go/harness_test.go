@@ -43,6 +43,19 @@ func TestARetryFindsProgressAndDedupKeys(t *testing.T) {
 	equal(t, effects, 2)
 }
 
+func TestAStepReturnsTheSameValueInEveryRun(t *testing.T) {
+	effects := 0
+	h := harnessOf(func(ctx context.Context, e *Execution, _ string) (string, error) {
+		equal(t, must(RunStep(ctx, e, "text", func() (string, error) { effects++; return `"a"`, nil })), `"a"`)
+		equal(t, must(RunStep(ctx, e, "bytes", func() ([]byte, error) { return []byte{255}, nil })), []byte{255})
+		equal(t, must(RunStep(ctx, e, "any", func() (any, error) { return 1, nil })), any(1.0))
+		return RunStep(ctx, e, "failing", func() (string, error) { effects += 10; return "", io.EOF })
+	})
+	sample.Test(t.Context(), h, "")
+	sample.Test(t.Context(), h, "")
+	equal(t, effects, 21)
+}
+
 func TestMiddlewareNestsAndSeesPanics(t *testing.T) {
 	h := harnessOf(func(context.Context, *Execution, string) (string, error) { panic("no") })
 	var calls []string

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -22,7 +23,7 @@ func (c *Client) Create(ctx context.Context, handler string, payload any, option
 	return response.GetJob(), err
 }
 
-// A JobSpec describes one job for [Client.CreateMany]. [Task.Spec] makes one with a typed payload.
+// A JobSpec describes one job for [Client.CreateMany] or [Spawn]. [Task.Spec] makes one with a typed payload.
 type JobSpec struct {
 	Handler string
 	Payload any
@@ -64,6 +65,15 @@ type Step struct {
 	Options   []Option
 }
 
+// When returns the step with another rule than that all of DependsOn must succeed. ANY_FAILED makes an error step.
+func (s Step) When(rule pb.DependencyRule) Step {
+	// The rule travels as an option, because a new field would break the programs that write a Step without field names.
+	s.Options = append(slices.Clip(s.Options), func(r *pb.CreateJobRequest) {
+		r.Job.Schedule = &pb.Job_Dependencies{Dependencies: &pb.Dependencies{Rule: rule}}
+	})
+	return s
+}
+
 // CreateWorkflow registers the steps atomically. The response lists their job ids in the same order. A [RequestID] in
 // the options of any step applies to the whole workflow.
 func (c *Client) CreateWorkflow(ctx context.Context, steps ...Step) (*pb.CreateWorkflowResponse, error) {
@@ -80,7 +90,11 @@ func (c *Client) CreateWorkflow(ctx context.Context, steps ...Step) (*pb.CreateW
 		if create.RequestId != nil {
 			request.RequestId = create.RequestId
 		}
-		request.Nodes = append(request.Nodes, &pb.WorkflowNode{Name: step.Name, Job: create.Job, DependsOn: step.DependsOn})
+		node := &pb.WorkflowNode{Name: step.Name, Job: create.Job, DependsOn: step.DependsOn}
+		if when := create.Job.GetDependencies(); when != nil && len(when.JobIds) == 0 {
+			node.Rule, node.Job.Schedule = when.Rule, nil
+		}
+		request.Nodes = append(request.Nodes, node)
 	}
 	return pb.NewWorkflowServiceClient(c).CreateWorkflow(ctx, request)
 }
@@ -91,28 +105,56 @@ func (c *Client) Get(ctx context.Context, jobID uint64) (*pb.Job, error) {
 	return response.GetJob(), err
 }
 
-// Cancel cancels a job. It fails with [ErrJobRunning] while the job's handler is running.
+// Cancel cancels a job and its descendants. A job without children fails with [ErrJobRunning] while its handler runs.
 func (c *Client) Cancel(ctx context.Context, jobID uint64) (*pb.Job, error) {
 	response, err := pb.NewJobServiceClient(c).CancelJob(ctx, &pb.CancelJobRequest{Id: jobID})
 	return response.GetJob(), err
 }
 
+// Signal stores a named value for a job that runs once; see [WaitSignal]. The job need not be waiting yet. The value
+// is encoded like a payload. A name is set once: the same value again changes nothing, and another value is refused.
+func (c *Client) Signal(ctx context.Context, jobID uint64, name string, value any) error {
+	return c.signal(ctx, &pb.SignalJobRequest{Id: jobID, Signal: name}, value)
+}
+
+// SignalExecution is like [Client.Signal], for one execution of a recurring job.
+func (c *Client) SignalExecution(ctx context.Context, executionID uint64, name string, value any) error {
+	return c.signal(ctx, &pb.SignalJobRequest{ExecutionId: executionID, Signal: name}, value)
+}
+
+func (c *Client) signal(ctx context.Context, request *pb.SignalJobRequest, value any) error {
+	stored, err := encode(value)
+	if err != nil {
+		return invalid("value", "neither []byte, string nor JSON: %v", err)
+	}
+	request.Value, request.Encoding = stored.bytes, stored.encoding
+	_, err = pb.NewChildServiceClient(c).SignalJob(ctx, request)
+	return err
+}
+
 // Jobs yields the jobs that match the filter, and fetches further pages as needed. An error ends the sequence.
 func (c *Client) Jobs(ctx context.Context, filter *pb.JobFilter) iter.Seq2[*pb.Job, error] {
-	return func(yield func(*pb.Job, error) bool) {
-		request := &pb.ListJobsRequest{Filter: filter}
-		for {
-			page, err := pb.NewJobServiceClient(c).ListJobs(ctx, request)
+	return paged(func(token string) ([]*pb.Job, string, error) {
+		page, err := pb.NewJobServiceClient(c).ListJobs(ctx, &pb.ListJobsRequest{Filter: filter, PageToken: token})
+		return page.GetJobs(), page.GetNextPageToken(), err
+	})
+}
+
+// paged yields the items of all pages. An error ends the sequence.
+func paged[T any](fetch func(token string) (items []*T, next string, err error)) iter.Seq2[*T, error] {
+	return func(yield func(*T, error) bool) {
+		for token := ""; ; {
+			items, next, err := fetch(token)
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			for _, job := range page.Jobs {
-				if !yield(job, nil) {
+			for _, item := range items {
+				if !yield(item, nil) {
 					return
 				}
 			}
-			if request.PageToken = page.NextPageToken; request.PageToken == "" {
+			if token = next; token == "" {
 				return
 			}
 		}

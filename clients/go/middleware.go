@@ -9,7 +9,7 @@ import (
 
 // Middleware runs around a handler, for example to trace or measure it. It calls next to decode the payload and run
 // the handler, and waits for it. The error that it returns decides the attempt's outcome. A panic inside next arrives
-// as an error.
+// as an error. [ErrSuspended] is no failure, and cannot be replaced.
 type Middleware func(ctx context.Context, e *Execution, next func(context.Context) error) error
 
 // handler is a registered function, with its types erased.
@@ -34,6 +34,10 @@ func (h handler) recovering(ctx context.Context, e *Execution, payload []byte) (
 	defer func() {
 		if value := recover(); value != nil {
 			err = panicError(value)
+		}
+		// Neither a handler nor middleware can swallow a wait.
+		if e.isSuspended() {
+			result, err = encoded{}, ErrSuspended
 		}
 	}()
 	return h(ctx, e, payload)

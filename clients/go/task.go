@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"context"
+	"iter"
 	"slices"
 
 	pb "raftsched/raftschedv1"
@@ -32,9 +33,32 @@ func (t Task[In, Out]) Create(ctx context.Context, client *Client, payload In, o
 	return client.Create(ctx, t.name, payload, slices.Concat(t.options, options)...)
 }
 
-// Spec describes a job for [Client.CreateMany].
+// Spec describes a job for [Client.CreateMany] or [Spawn].
 func (t Task[In, Out]) Spec(payload In, options ...Option) JobSpec {
 	return JobSpec{Handler: t.name, Payload: payload, Options: slices.Concat(t.options, options)}
+}
+
+// Spawn starts one child of the execution for each payload; see [Spawn].
+func (t Task[In, Out]) Spawn(ctx context.Context, e *Execution, key string, payloads []In, options ...Option) (*Children[Out], error) {
+	return t.SpawnSeq(ctx, e, key, func(yield func(In, error) bool) {
+		for _, payload := range payloads {
+			if !yield(payload, nil) {
+				return
+			}
+		}
+	}, options...)
+}
+
+// SpawnSeq is like [Task.Spawn], for payloads that are many or costly to list. If the sequence yields an error, no child
+// is started.
+func (t Task[In, Out]) SpawnSeq(ctx context.Context, e *Execution, key string, payloads iter.Seq2[In, error], options ...Option) (*Children[Out], error) {
+	return Spawn[Out](ctx, e, key, func(yield func(JobSpec, error) bool) {
+		for payload, err := range payloads {
+			if !yield(t.Spec(payload, options...), err) {
+				return
+			}
+		}
+	})
 }
 
 // Step describes a step for [Client.CreateWorkflow].
