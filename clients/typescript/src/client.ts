@@ -1,14 +1,16 @@
 /** The client's methods for the common API calls. They take plain options instead of protobuf oneofs and durations. */
 
 import { randomUUID } from "node:crypto";
-import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { create, type DescMessage, type MessageInitShape, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels, pause } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
+import { ChildService } from "./gen/raftsched/v1/child_pb.js";
 import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
 import {
   type CreateJobRequest,
   CreateJobRequestSchema,
+  type DependencyRule,
   type Job,
   type JobFilterSchema,
   JobService,
@@ -18,7 +20,7 @@ import { type CreateWorkflowResponse, WorkflowService } from "./gen/raftsched/v1
 import { encodePayload, type JobOptions, jobOf } from "./job-options.js";
 import { checkOptions, checkType } from "./options.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
-import { type Decoder, decodeResult } from "./values.js";
+import { type Decoder, decodeResult, type Encoded, encode } from "./values.js";
 
 /** One job of a workflow. */
 export interface Step extends JobOptions {
@@ -27,6 +29,8 @@ export interface Step extends JobOptions {
   handler: string;
   /** The steps that must succeed first. If there are none, the step runs immediately, or on its schedule. */
   dependsOn?: string[];
+  /** Replaces the rule that all of `dependsOn` must succeed. `DependencyRule.ANY_FAILED` makes an error step. */
+  rule?: DependencyRule;
 }
 
 interface ChangeOptions extends CallOptions {
@@ -53,9 +57,9 @@ export class SomeJobsFailed extends RaftschedError {
   }
 }
 
-/** The limits of one BulkCreateJobs call. The second leaves room for framing within 1 MiB. */
-const MAX_BULK_JOBS = 1_000;
-const MAX_BULK_BYTES = 1_000_000;
+/** The limits of one BulkCreateJobs or SpawnChildren call. The second leaves room for framing within 1 MiB. */
+export const MAX_BULK_JOBS = 1_000;
+export const MAX_BULK_BYTES = 1_000_000;
 const NEVER_RUNS = [JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED, JobState.NOT_NEEDED];
 /** Without linearizable reads, a partitioned node would return stale state forever. */
 const LINEARIZABLE = { linearizable: true };
@@ -134,9 +138,10 @@ export class Client extends Channels {
     steps: readonly Step[],
     { requestId, ...options }: ChangeOptions = {},
   ): Promise<CreateWorkflowResponse> {
-    const nodes = steps.map(({ name, handler, dependsOn, ...settings }) => ({
+    const nodes = steps.map(({ name, handler, dependsOn, rule, ...settings }) => ({
       name,
       dependsOn,
+      rule,
       job: jobOf(handler, settings, !dependsOn?.length),
     }));
     return this.call(WorkflowService.method.createWorkflow, { nodes, requestId }, options);
@@ -146,10 +151,32 @@ export class Client extends Channels {
     return (await this.call(JobService.method.getJob, { key: { case: "id", value: jobId } }, options)).job as Job;
   }
 
-  /** Cancels a job. Fails with JOB_RUNNING while the job's handler is running. */
+  /** Cancels a job and its descendants. A job without children fails with JOB_RUNNING while its handler runs. */
   async cancel(jobId: bigint, { requestId, ...options }: ChangeOptions = {}): Promise<Job> {
     const request = { id: jobId, requestId };
     return (await this.call(JobService.method.cancelJob, request, options)).job as Job;
+  }
+
+  /**
+   * Stores a named value for `Execution.waitForSignal`. Give the id of a job that runs once, or one execution of a
+   * recurring job. It need not be waiting yet. A name is set once: the same value again changes nothing, and another
+   * value is refused.
+   */
+  async signal(
+    job: bigint | { executionId: bigint },
+    name: string,
+    value?: unknown,
+    options?: CallOptions,
+  ): Promise<void> {
+    let stored: Encoded;
+    try {
+      stored = encode(value);
+    } catch (error) {
+      throw invalid("value", `neither bytes, string nor JSON: ${error}`);
+    }
+    const target = typeof job === "object" ? { executionId: job.executionId } : { id: job };
+    const request = { ...target, signal: name, value: stored.data, encoding: stored.encoding };
+    await this.call(ChildService.method.signalJob, request, options);
   }
 
   /** Yields the jobs that match the filter, and fetches further pages as needed. */
@@ -198,7 +225,7 @@ export class Client extends Channels {
   }
 }
 
-function optionsOf(task: Task<unknown>, value: unknown, options: SendOptions): JobOptions {
+export function optionsOf(task: Task<unknown>, value: unknown, options: SendOptions): JobOptions {
   if (typeof task.payload !== "function")
     throw invalid("task", "must be made by task(); create takes a handler's name");
   checkType("options", options, "an object");
@@ -211,12 +238,7 @@ function splitBulk(requests: CreateJobRequest[]): CreateJobRequest[][] {
   const calls: CreateJobRequest[][] = [];
   let bytes = Infinity;
   for (const [index, request] of requests.entries()) {
-    let size: number;
-    try {
-      size = toBinary(CreateJobRequestSchema, request).length;
-    } catch (error) {
-      throw invalid(`jobs[${index}]`, String(error));
-    }
+    const size = encodedSize(CreateJobRequestSchema, request, index);
     if (bytes + size > MAX_BULK_BYTES || calls.at(-1)?.length === MAX_BULK_JOBS) {
       calls.push([]);
       bytes = 0;
@@ -225,6 +247,14 @@ function splitBulk(requests: CreateJobRequest[]): CreateJobRequest[][] {
     bytes += size;
   }
   return calls;
+}
+
+export function encodedSize<S extends DescMessage>(schema: S, job: MessageShape<S>, index: number): number {
+  try {
+    return toBinary(schema, job).length;
+  } catch (error) {
+    throw invalid(`jobs[${index}]`, String(error));
+  }
 }
 
 function jobFailed(jobId: bigint, how: string): RaftschedError {

@@ -1,12 +1,15 @@
-/** The object that a handler receives: the execution's metadata, and methods for progress, upstreams and dedup keys. */
+/** The object that a handler receives: the execution's metadata, and the calls that the handler makes for it. */
 
+import { isUint8Array } from "node:util/types";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { durationFromMs } from "@bufbuild/protobuf/wkt";
+import { type Duration, durationFromMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
-import type { Client } from "./client.js";
+import type { Children, Items } from "./children.js";
+import { type Client, type NewJob, optionsOf } from "./client.js";
 import { checkedMs } from "./config.js";
 import { invalid, RaftschedError } from "./errors.js";
 import { KeyBusy } from "./failures.js";
+import { Flow, type WaitOptions } from "./flow.js";
 import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "./gen/raftsched/v1/dedup_pb.js";
 import {
   type JobKind,
@@ -15,10 +18,11 @@ import {
   type UpstreamExecution,
 } from "./gen/raftsched/v1/worker_pb.js";
 import { mask } from "./masking.js";
-import { checkOptions } from "./options.js";
+import { checkOptions, checkType } from "./options.js";
 import type { Batch } from "./session/batch.js";
 import { withoutBigints } from "./stringify.js";
-import { type Decoder, decodeResult, encodeResult } from "./values.js";
+import type { Fixed, SendOptions, Task } from "./task.js";
+import { bytes, type Decoder, decodeResult, encodeResult, json } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
 
@@ -28,6 +32,11 @@ export interface Key {
   key?: string;
   /** How long the cluster remembers the key. Default: 7 days. */
   keepMs?: number;
+}
+
+export interface SpawnOptions {
+  /** Tells the spawns of one handler apart, so each needs its own. Default: "". */
+  key?: string;
 }
 
 /** Describes one attempt to its handler. An execution may run more than once. */
@@ -47,7 +56,10 @@ export class Execution {
   readonly token: bigint;
   /** The job's handler, namespace, queue, tenant, content type, run timeout and maximum number of attempts. */
   readonly job: JobKind;
-  /** The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. */
+  /**
+   * The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. `error` and
+   * `errorClass` say why an upstream has failed.
+   */
   readonly upstreams: readonly UpstreamExecution[];
   readonly #lastProgress: Batch["header"]["progress"];
   readonly #backend: Backend;
@@ -132,9 +144,81 @@ export class Execution {
   async dedup<T>(decode: Decoder<T>, work: () => T | Promise<T>, options: Key = {}): Promise<T> {
     checkOptions(options, { key: "a string", keepMs: "a number" });
     const { key, keepMs } = options;
-    const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
     const keep = keepMs === undefined ? undefined : durationFromMs(Math.round(checkedMs("keepMs", keepMs)));
-    const request = { ...owned, executionId: this.id, keep };
+    return this.#dedup(decode, work, key || this.idempotencyKey, { keep });
+  }
+
+  /**
+   * Starts one child job for each payload: all of them, or none if the iterable throws. Only one page of jobs is held
+   * in memory. The first spawn for a key wins: later runs of the handler get the same children, and do not read the
+   * iterable.
+   */
+  async spawn<P, R>(
+    task: Task<P, R>,
+    payloads: Items<Fixed<P>>,
+    options: SendOptions & SpawnOptions = {},
+  ): Promise<Children<R>> {
+    checkType("options", options, "an object");
+    const { key = "", ...settings } = options;
+    const describe = (payload: unknown) => ({ ...optionsOf(task, payload, settings), handler: task.handler });
+    return this.#flow.spawn(key, payloads, describe, task.result);
+  }
+
+  /** Like `spawn`, for children that differ in their handlers or options. `decode` reads their results. */
+  async spawnJobs<R>(
+    jobs: Items<Omit<NewJob, "requestId">>,
+    decode: Decoder<R>,
+    options: SpawnOptions = {},
+  ): Promise<Children<R>> {
+    checkOptions(options, { key: "a string" });
+    return this.#flow.spawn(options.key ?? "", jobs, (job) => job, decode);
+  }
+
+  /**
+   * Resolves if the children that the handler has spawned so far have ended, with or without success. Otherwise it
+   * throws Suspended. A suspended execution uses no slot and no attempt.
+   *
+   * The code before a wait runs again after it, so put its side effects into `step`.
+   */
+  wait(options: WaitOptions = {}): Promise<void> {
+    return this.#flow.waitForChildren(options);
+  }
+
+  /** Returns the value of a signal from `Client.signal`. Until that has come, it suspends the execution like `wait`. */
+  waitForSignal<T>(name: string, decode: Decoder<T>, options: Pick<WaitOptions, "timeoutMs"> = {}): Promise<T> {
+    return this.#flow.waitForSignal(name, decode, options);
+  }
+
+  /**
+   * Calls `work`, and remembers its result. When the handler starts again after a wait, a failure or a replay, this
+   * returns that result instead. As with `dedup`, work that was interrupted or has failed is called again.
+   *
+   * The result passes through JSON, even in the first run. For a Date or a Uint8Array, pass a decoder that restores it.
+   * Each step of a handler needs its own name. Spawns and waits are refused during a step.
+   */
+  async step<T>(name: string, work: () => T | Promise<T>, decode: Decoder<T> = json()): Promise<T> {
+    checkType("work", work, "a function");
+    const key = `${this.idempotencyKey}/step/${name}`;
+    const encoded = async () => {
+      const value = await work();
+      return encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json()).data;
+    };
+    return this.#flow.step(name, decode, () => this.#dedup(bytes, encoded, key, { keepWhileUnfinished: true }));
+  }
+
+  get #flow(): Flow {
+    this.#attempt.flow ??= new Flow(this, this.#backend);
+    return this.#attempt.flow;
+  }
+
+  async #dedup<T>(
+    decode: Decoder<T>,
+    work: () => T | Promise<T>,
+    key: string,
+    retention: { keep?: Duration; keepWhileUnfinished?: boolean },
+  ): Promise<T> {
+    const owned = { namespace: this.job.namespace, key, token: this.token };
+    const request = { ...owned, ...retention, executionId: this.id };
     const claim = await this.#backend.claim(request, this.signal);
     if (claim.completed) return decodeResult(decode, claim.result);
     if (!claim.claimed) throw new KeyBusy(owned.key);
@@ -156,11 +240,12 @@ export interface AttemptState {
   readonly signal: AbortSignal;
   readonly draining: AbortSignal;
   readonly progress?: ProgressReport;
+  flow?: Flow;
   report(progress: ProgressReport): void;
 }
 
 /** What an execution needs from the cluster. In a handler's test, it is kept in memory. */
-export interface Backend extends Pick<Client, "result"> {
+export interface Backend extends Pick<Client, "result" | "call"> {
   readonly client: Client;
   claim(
     request: MessageInitShape<typeof ClaimRequestSchema>,

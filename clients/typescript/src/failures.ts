@@ -53,6 +53,23 @@ export class Shutdown extends Snooze {
   }
 }
 
+/**
+ * A wait is not over. Let this pass: the handler starts again from its first line when the wait is over. The worker
+ * suspends the execution even if the handler catches it. Middleware should not count it as a failure.
+ */
+export class Suspended extends Snooze {
+  override name = "raftsched.Waiting";
+
+  constructor() {
+    super(1, "the execution is suspended in a wait");
+  }
+}
+
+/** A wait has reached its `timeoutMs`. */
+export class WaitTimeout extends PermanentError {
+  override name = "raftsched.WaitTimeout";
+}
+
 /** Node's own functions wrap a signal's reason in an AbortError. This returns the reason, if it is a Shutdown. */
 export function unwrapShutdown(thrown: unknown): unknown {
   return isError(thrown) && thrown.name === "AbortError" && thrown.cause instanceof Shutdown ? thrown.cause : thrown;

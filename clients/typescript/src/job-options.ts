@@ -72,7 +72,7 @@ function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs }: JobOp
   return { case: "runAt", value: timestampFromDate(runAt) };
 }
 
-function duration(field: string, ms: number | undefined) {
+export function duration(field: string, ms: number | undefined) {
   return ms === undefined ? undefined : durationFromMs(Math.round(checkedMs(field, ms)));
 }
 

@@ -88,6 +88,15 @@ export function decodeResult<T>(decode: Decoder<T>, data: Uint8Array, encoding =
   return decode(decode === bytes && encoding === Encoding.JSON_BYTES ? Buffer.from(unquoted(data), "base64") : data);
 }
 
+/** Decodes a value that is the same for every attempt, so its error is permanent. */
+export function decodeStored<T>(owner: string, decode: Decoder<T>, data: Uint8Array, encoding?: Encoding): T {
+  try {
+    return decodeResult(decode, data, encoding);
+  } catch (error) {
+    throw new PermanentError(`the value of ${owner} does not fit its decoder: ${error}`);
+  }
+}
+
 /**
  * Decodes what was sent as text. For `json()`, text that parses is ambiguous: it is a string, or JSON that its sender
  * has stringified. `isStringified` decides, and the other reading is used if the validation refuses the first.

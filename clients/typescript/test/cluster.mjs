@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
-import { Client, SomeJobsFailed, task, Worker } from "raftsched";
+import { bytes, Client, SomeJobsFailed, task, Worker } from "raftsched";
 
 assert.ok(process.env.RAFTSCHED_NODES);
 const client = new Client();
@@ -64,6 +64,41 @@ test("a handler sends a job, and the hook sees each failure once", async () => {
     await serving;
   }
   assert.deepEqual(errors, [["child", "RangeError"]]);
+});
+
+test("spawns and steps run concurrently, middleware cannot swallow a wait, and a missing await is named", async () => {
+  const [family, forgetful] = [task("family", here), task("forgetful", here)];
+  const byte = task("byte", { ...here, payload: bytes });
+  async function* reusedBuffer() {
+    for (const buffer = Buffer.of(1); buffer[0] < 3; buffer[0]++) yield buffer;
+  }
+  const worker = new Worker({ logger: { info() {}, warn() {} } })
+    .use((_, next) => next().catch(String))
+    .handle(byte, ([first]) => first)
+    .handle(forgetful, (_, execution) => void execution.waitForSignal("never", bytes))
+    .handle(family, async (_, execution) => {
+      const [payload] = await Promise.all([
+        execution.step("a", () => Buffer.of(3), bytes),
+        execution.step("b", () => {}),
+      ]);
+      const spawns = await Promise.all([
+        execution.spawn(byte, reusedBuffer()),
+        execution.spawnJobs([{ ...here, handler: "byte", payload }], byte.result, { key: "other" }),
+      ]);
+      await execution.wait();
+      const results = [];
+      for (const children of spawns) for await (const result of children.results()) results.push(result);
+      return results;
+    });
+  const stop = new AbortController();
+  const serving = worker.run(stop.signal);
+  try {
+    await assert.rejects(client.waitResult((await client.send(forgetful)).id, bytes), /is an await missing/);
+    assert.deepEqual(await client.waitResult((await client.send(family)).id, family.result), [1, 2, 3]);
+  } finally {
+    stop.abort();
+    await serving;
+  }
 });
 
 test("handlers begin although the application has replaced its clock", async (context) => {

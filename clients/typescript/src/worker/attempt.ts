@@ -2,6 +2,7 @@
 
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { ExecutionStopped, Shutdown, type StopReason } from "../failures.js";
+import type { Flow } from "../flow.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Batch } from "../session/batch.js";
 import type { LeaseStates } from "../session/shared.js";
@@ -25,6 +26,7 @@ export class Attempt implements AttemptState {
   readonly serial: number;
   readonly states: LeaseStates;
   progress?: ProgressReport;
+  flow?: Flow;
   /** Why the handler was first stopped. */
   stopped?: ExecutionStopped;
   /** The controllers are made at their first use, because one costs as much as the rest of a short execution. */

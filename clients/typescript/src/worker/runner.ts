@@ -146,7 +146,9 @@ export class Runner {
   #end(attempt: Attempt, result: Encoded | undefined, thrown: unknown): void {
     const { states, index } = attempt;
     states.endedMs[index] = wallMs();
-    if (!result || attempt.progress || !states.succeed(index, result))
+    const overruled = attempt.flow?.overrule(!!result);
+    if (overruled) this.#reportOutcome(attempt, undefined, overruled);
+    else if (!result || attempt.progress || !states.succeed(index, result))
       this.#reportOutcome(attempt, result, unwrapShutdown(thrown));
     else this.#wakeSession();
     this.#running.delete(attempt.serial);
@@ -161,7 +163,8 @@ export class Runner {
     const { serial, states, index, progress } = attempt;
     const failure = value ? undefined : failureOf(thrown);
     // A handler that yields to the drain makes an orderly release too.
-    if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1) failure.errorClass = new Shutdown().name;
+    if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1 && !attempt.flow?.suspended)
+      failure.errorClass = new Shutdown().name;
     // Posting a view would clone its whole buffer.
     const result = value && {
       data: value.data.length ? new Uint8Array(value.data) : new Uint8Array(),

@@ -81,6 +81,7 @@ function backendOf(client: Client): Backend {
   return {
     client,
     result: (executionId, decode, options) => client.result(executionId, decode, options),
+    call: (method, request, options) => client.call(method, request, options),
     claim: (request, signal) => client.call(DedupService.method.claim, request, { signal }),
     complete: (request) => client.call(DedupService.method.complete, request),
   };

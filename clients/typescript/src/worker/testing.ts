@@ -98,6 +98,9 @@ function executionOf(
       if (!options.client) throw invalid("client", "the handler uses execution.client, so the test must pass one");
       return options.client as Client;
     },
+    async call({ name }) {
+      throw new Error(`${name} needs a cluster: test this handler against \`raftsched dev\``);
+    },
     async result(id, decode) {
       const { data, encoding } = encode(upstreams.find(({ executionId }) => executionId === id)?.result);
       return decodeResult(decode, data, encoding);
