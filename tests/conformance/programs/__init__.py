@@ -31,6 +31,7 @@ log goes to stderr.
 | hang | | waits forever without blocking others, and ignores being stopped |
 | long | {"stops", "then"} | see below |
 | consume | bytes | copies its payload, destroys the original, and returns the copy; see below |
+| flow | {"script", "pad"} | runs a list of actions, and returns the strings that they have noted; see below |
 | register | | adds a handler "late" to its running worker; returns "refused" if that throws or panics, or "accepted" |
 
 `fail` always has "declined" in its error:
@@ -52,6 +53,23 @@ reports N + 1 and snoozes for 1 ms. Otherwise it waits until it is stopped, prin
 
 `consume` does the worst that its language allows: Go overwrites the slice up to its capacity, and TypeScript transfers
 the underlying ArrayBuffer. Python's bytes cannot be changed.
+
+An action of `flow` has "do", "name" and the fields below. With "catch", the script continues after any error, and notes
+"timeout", "child failed" or "caught". `effect NAME` is printed by a step's work, by reading a spawn's list, and by
+"drain". An error is noted as "declined" if it contains that word.
+
+| Action | Behaviour | Notes |
+|---|---|---|
+| note | | the name |
+| fail, retry | fails permanently with "declined"; fails the first attempt | |
+| spawn | spawns a `flow` with "pad" more bytes for "each" action; with "breaks", the list then fails | the count |
+| wait, signal | waits for the children, "fast" or not; or for a signal, with a timeout of "ms" | the signal's value |
+| results, failed, cancel | uses the latest spawn | the children's notes; "POSITION ERROR" |
+| step | runs "each" action in a step that returns its name | the step's result |
+| send | signals the "job", with the name and "!" as the value | |
+| drain | waits until the worker is draining | |
+| workflow | creates the step "first" and its error step, from "each" action | the error step's job id |
+| upstreams | | "STEP ERROR" for each |
 
 ## The client
 

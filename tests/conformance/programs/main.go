@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -70,6 +71,7 @@ func worker() *raftsched.Worker {
 	}
 	registerUnruly(w)
 	handle(w, "long", long)
+	flow.Handle(w, runFlow)
 	handle(w, "echo", func(_ context.Context, _ execution, payload []byte) ([]byte, error) { return payload, nil })
 	handle(w, "zeros", func(_ context.Context, _ execution, count int) ([]byte, error) { return make([]byte, count), nil })
 	handle(w, "add", func(_ context.Context, _ execution, terms struct{ A, B int }) (map[string]int, error) {
@@ -211,6 +213,128 @@ func long(ctx context.Context, e execution, p plan) (stops int, _ error) {
 		"raise":  raftsched.Permanent(errors.New("stopped")),
 		"snooze": raftsched.Snooze(time.Minute),
 	}[p.Then]
+}
+
+type action struct {
+	Do     string   `json:"do"`
+	Name   string   `json:"name"`
+	Each   []action `json:"each,omitempty"`
+	Job    uint64   `json:"job,string,omitempty"`
+	Ms     int      `json:"ms,omitempty"`
+	Pad    int      `json:"pad,omitempty"`
+	Breaks bool     `json:"breaks,omitempty"`
+	Fast   bool     `json:"fast,omitempty"`
+	Catch  bool     `json:"catch,omitempty"`
+}
+
+type script struct {
+	Script []action `json:"script"`
+	Pad    string   `json:"pad"`
+}
+
+var flow = raftsched.NewTask[script, []string]("flow", raftsched.Queue(os.Getenv("QUEUE")))
+
+type flowRun struct {
+	notes    []string
+	children *raftsched.Children[[]string]
+}
+
+func runFlow(ctx context.Context, e execution, s script) ([]string, error) {
+	run := flowRun{notes: []string{}}
+	for _, a := range s.Script {
+		switch err := run.act(ctx, e, a); {
+		case err == nil:
+		case !a.Catch:
+			return nil, err
+		case errors.Is(err, raftsched.ErrWaitTimeout):
+			run.note("timeout", nil)
+		case errors.As(err, new(*raftsched.ChildError)):
+			run.note("child failed", nil)
+		default:
+			run.note("caught", nil)
+		}
+	}
+	return run.notes, nil
+}
+
+func (r *flowRun) note(value any, err error) error {
+	if err == nil {
+		r.notes = append(r.notes, fmt.Sprint(value))
+	}
+	return err
+}
+
+func (r *flowRun) act(ctx context.Context, e execution, a action) (err error) {
+	var options []raftsched.WaitOption
+	if a.Ms > 0 {
+		options = append(options, raftsched.WaitTimeout(time.Duration(a.Ms)*time.Millisecond))
+	}
+	if a.Fast {
+		options = append(options, raftsched.FailFast())
+	}
+	switch a.Do {
+	case "note":
+		r.note(a.Name, nil)
+	case "fail":
+		return raftsched.Permanent(errors.New("declined"))
+	case "retry":
+		if e.Attempt == 1 {
+			return raftsched.RetryAfter(errors.New("again"), 0)
+		}
+	case "spawn":
+		if r.children, err = flow.SpawnSeq(ctx, e, a.Name, a.scripts); err == nil {
+			r.note(r.children.Len(), nil)
+		}
+	case "wait":
+		return e.Wait(ctx, options...)
+	case "signal":
+		return r.note(raftsched.WaitSignal[string](ctx, e, a.Name, options...))
+	case "results":
+		for notes, err := range r.children.Results(ctx) {
+			if err != nil {
+				return err
+			}
+			r.notes = append(r.notes, notes...)
+		}
+	case "failed":
+		for child, err := range r.children.Failed(ctx) {
+			r.note(fmt.Sprint(must(child, err).Position, " ", child.Error), nil)
+		}
+	case "cancel":
+		return r.children.Cancel(ctx)
+	case "step":
+		return r.note(raftsched.RunStep(ctx, e, a.Name, func() (string, error) {
+			fmt.Println("effect", a.Name)
+			_, err := runFlow(ctx, e, script{Script: a.Each})
+			return a.Name, err
+		}))
+	case "send":
+		return e.Client().Signal(ctx, a.Job, a.Name, a.Name+"!")
+	case "drain":
+		fmt.Println("effect drain")
+		<-e.Draining()
+	case "workflow":
+		first := flow.Step("first", script{Script: a.Each[:1]})
+		second := flow.Step("second", script{Script: a.Each[1:]}, "first").When(pb.DependencyRule_DEPENDENCY_RULE_ANY_FAILED)
+		r.note(must(e.Client().CreateWorkflow(ctx, first, second)).JobIds[1], nil)
+	case "upstreams":
+		for _, upstream := range e.Upstreams {
+			r.note(upstream.Node+" "+upstream.Error, nil)
+		}
+	}
+	return err
+}
+
+func (a action) scripts(yield func(script, error) bool) {
+	fmt.Println("effect", a.Name)
+	for _, child := range a.Each {
+		if !yield(script{[]action{child}, strings.Repeat("x", a.Pad)}, nil) {
+			return
+		}
+	}
+	if a.Breaks {
+		yield(script{}, errors.New("the list has broken"))
+	}
 }
 
 // kind converts between a notation N and a native type T.

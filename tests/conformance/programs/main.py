@@ -7,12 +7,15 @@ import json
 import os
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from raftsched.client import (
+    ChildFailed,
     Client,
     Context,
+    DependencyRule,
     JobFailed,
     JobSpec,
     JobState,
@@ -23,6 +26,7 @@ from raftsched.client import (
     RetryPolicy,
     Snooze,
     SyncClient,
+    WaitTimeout,
     Worker,
 )
 
@@ -179,6 +183,97 @@ async def long(context: Context, _payload: bytes) -> int:
 async def consume(_context: Context, payload: bytes) -> bytes:
     assert type(payload) is bytes, "only bytes are safe from changes"
     return payload
+
+
+@handler
+async def flow(context: Context, _payload: bytes) -> list[str]:
+    return await FlowRun(context).run(context.json()["script"])
+
+
+class FlowRun:
+    """Has a method for each action."""
+
+    def __init__(self, context: Context) -> None:
+        self.context = context
+        self.notes: list[str] = []
+
+    async def run(self, script: list[dict]) -> list[str]:
+        for action in script:
+            try:
+                await getattr(self, action["do"])(action)
+            except BaseException as error:
+                if not action.get("catch"):
+                    raise
+                self.notes.append({WaitTimeout: "timeout", ChildFailed: "child failed"}.get(type(error), "caught"))
+        return self.notes
+
+    async def note(self, action: dict) -> None:
+        self.notes.append(action["name"])
+
+    async def fail(self, _action: dict) -> None:
+        raise PermanentError("declined")
+
+    async def retry(self, _action: dict) -> None:
+        if self.context.attempt == 1:
+            raise RetryAfter(0)
+
+    async def spawn(self, action: dict) -> None:
+        self.children = await self.context.spawn_async(specs_of(action), key=action["name"])
+        self.notes.append(str(len(self.children)))
+
+    async def wait(self, action: dict) -> None:
+        await self.context.wait_async(fail_fast="fast" in action)
+
+    async def signal(self, action: dict) -> None:
+        timeout = action["ms"] / 1000 if "ms" in action else None
+        self.notes.append(await self.context.wait_async(signal=action["name"], timeout=timeout))
+
+    async def results(self, _action: dict) -> None:
+        async for notes in self.children.results_async():
+            self.notes += notes
+
+    async def failed(self, _action: dict) -> None:
+        self.notes += [f"{child.position} {brief(child.error)}" async for child in await self.children.failed_async()]
+
+    async def cancel(self, _action: dict) -> None:
+        await self.children.cancel_async()
+
+    async def step(self, action: dict) -> None:
+        async def work() -> str:
+            say("effect", action["name"])
+            await self.run(action.get("each", []))
+            return action["name"]
+
+        self.notes.append(await self.context.step_async(action["name"], work))
+
+    async def send(self, action: dict) -> None:
+        async with Client() as client:
+            await client.signal(int(action["job"]), action["name"], action["name"] + "!")
+
+    async def drain(self, _action: dict) -> None:
+        say("effect drain")
+        await self.context.draining.wait_async()
+
+    async def workflow(self, action: dict) -> None:
+        first, second = specs_of(action)
+        steps = [Node("first", first), Node("second", second, depends_on=["first"], rule=DependencyRule.ANY_FAILED)]
+        async with Client() as client:
+            self.notes.append(str((await client.create_workflow(steps)).job_ids["second"]))
+
+    async def upstreams(self, _action: dict) -> None:
+        self.notes += [f"{upstream.node} {brief(upstream.error)}" for upstream in self.context.upstreams]
+
+
+def specs_of(action: dict) -> Iterator[JobSpec]:
+    say("effect", action["name"])
+    for child in action.get("each", []):
+        yield JobSpec("flow", payload={"script": [child], "pad": "x" * action.get("pad", 0)}, queue=QUEUE)
+    if "breaks" in action:
+        raise OSError("the list has broken")
+
+
+def brief(error: str) -> str:
+    return "declined" if "declined" in error else error
 
 
 def to_native(kind: str, value: Any) -> Any:

@@ -6,8 +6,11 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   bytes,
+  ChildFailed,
+  type Children,
   Client,
   type Decoder,
+  DependencyRule,
   type Execution,
   JobState,
   json,
@@ -15,7 +18,9 @@ import {
   RaftschedError,
   RetryAfter,
   Snooze,
+  task,
   text,
+  WaitTimeout,
   Worker,
 } from "raftsched";
 import { EventService } from "raftsched/v1/event";
@@ -59,6 +64,81 @@ const kinds: Record<string, Kind> = {
 
 const aborted = async (signal: AbortSignal) => signal.aborted || once(signal, "abort");
 
+interface Action {
+  do: string;
+  name: string;
+  each?: Action[];
+  job: string;
+  ms?: number;
+  pad?: number;
+  breaks?: boolean;
+  fast?: boolean;
+  catch?: boolean;
+}
+
+const flow = task<{ script: Action[]; pad: string }, string[]>("flow", { queue });
+const brief = (error: string) => (error.includes("declined") ? "declined" : error);
+
+function* scriptsOf({ name, each = [], pad = 0, breaks }: Action) {
+  say("effect", name);
+  for (const child of each) yield { script: [child], pad: "x".repeat(pad) };
+  if (breaks) throw new Error("the list has broken");
+}
+
+async function runFlow(script: Action[], execution: Execution): Promise<string[]> {
+  const notes: string[] = [];
+  let children: Children<string[]>;
+  const actions: Record<string, (action: Action) => unknown> = {
+    note: ({ name }) => notes.push(name),
+    fail: () => Promise.reject(new PermanentError("declined")),
+    retry: () => execution.attempt === 1 && Promise.reject(new RetryAfter(0)),
+    async spawn(action) {
+      children = await execution.spawn(flow, scriptsOf(action), { key: action.name });
+      notes.push(String(children.size));
+    },
+    wait: ({ fast }) => execution.wait({ failFast: fast }),
+    signal: async ({ name, ms }) => notes.push(await execution.waitForSignal(name, text, { timeoutMs: ms })),
+    async results() {
+      for await (const result of children.results()) notes.push(...result);
+    },
+    async failed() {
+      for await (const { position, error } of children.failed()) notes.push(`${position} ${brief(error)}`);
+    },
+    cancel: () => children.cancel(),
+    async step({ name, each = [] }) {
+      const work = async () => {
+        say("effect", name);
+        await runFlow(each, execution);
+        return name;
+      };
+      notes.push(await execution.step(name, work));
+    },
+    send: ({ name, job }) => execution.client.signal(BigInt(job), name, `${name}!`),
+    drain() {
+      say("effect drain");
+      return aborted(execution.draining);
+    },
+    async workflow({ each = [] }) {
+      const [first, second] = each.map((action) => ({ handler: "flow", queue, payload: { script: [action] } }));
+      const { jobIds } = await execution.client.createWorkflow([
+        { ...first, name: "first" },
+        { ...second, name: "second", dependsOn: ["first"], rule: DependencyRule.ANY_FAILED },
+      ]);
+      notes.push(String(jobIds[1]));
+    },
+    upstreams: () => notes.push(...execution.upstreams.map(({ node, error }) => `${node} ${brief(error)}`)),
+  };
+  for (const action of script) {
+    try {
+      await actions[action.do](action);
+    } catch (error) {
+      if (!action.catch) throw error;
+      notes.push(error instanceof WaitTimeout ? "timeout" : error instanceof ChildFailed ? "child failed" : "caught");
+    }
+  }
+  return notes;
+}
+
 function worker(): Worker {
   const app = new Worker({
     queues: [queue],
@@ -73,6 +153,7 @@ function worker(): Worker {
       return handler(payload, execution);
     });
 
+  app.handle(flow, ({ script }, execution) => runFlow(script, execution));
   handle("echo", bytes, (payload) => payload);
   handle("zeros", json<number>(), (count) => new Uint8Array(count));
   handle("add", json<{ a: number; b: number }>(), ({ a, b }) => ({ sum: a + b }));
