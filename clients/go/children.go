@@ -148,7 +148,7 @@ func (c *Children[Out]) Cancel(ctx context.Context) error {
 	}
 	request := &pb.CancelChildrenRequest{ExecutionId: c.parent.ID, Token: c.parent.Token, Spawn: c.spawn}
 	_, err := pb.NewChildServiceClient(c.parent.client).CancelChildren(ctx, request)
-	return err
+	return permanentIfRefused(err)
 }
 
 func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb.Child, error] {

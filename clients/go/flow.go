@@ -112,7 +112,7 @@ func (f *flow) begin(c call) error {
 // permanentIfRefused makes an error permanent if the next attempt would get it too.
 func permanentIfRefused(err error) error {
 	var typed *Error
-	if !errors.As(err, &typed) || typed.Reason == "LEASE_OVER" || typed.Reason == "NODE_TOO_OLD" {
+	if !errors.As(err, &typed) || typed.retryable() || typed.Reason == "LEASE_OVER" || typed.Reason == "NODE_TOO_OLD" {
 		return err
 	}
 	if typed.Code == codes.InvalidArgument || typed.Code == codes.FailedPrecondition {
@@ -162,6 +162,10 @@ func (e *Execution) wait(ctx context.Context, signal string, options []WaitOptio
 	err = e.inFlow(call{kind: waitCall}, func(f *flow) error {
 		// No other call is in progress, so only the flag for the worker needs the lock.
 		if signal == "" {
+			if f.afterSpawn == f.throughSpawn {
+				// Two zeros would mean all spawns, including those that follow this wait.
+				return nil
+			}
 			request.AfterSpawn, request.ThroughSpawn = f.afterSpawn, f.throughSpawn
 		}
 		target := waitTarget{request.AfterSpawn, request.ThroughSpawn, request.FailFast, signal}

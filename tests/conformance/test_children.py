@@ -100,7 +100,8 @@ async def test_stages_spawn_once_and_see_the_same_outcomes_in_every_run(flows: F
     second = [spawn("second", *notes("b")), do("wait", fast=True), RESULTS]
     assert await flows.run(*first, *second) == ["2", "1 declined", "a", "child failed", "1", "b"]
 
-    fast = [spawn("fast", NEVER, FAIL), do("wait", fast=True), do("failed"), do("cancel")]
+    # A wait does not cover the spawns that follow it, even in a later run.
+    fast = [WAIT, spawn("fast", NEVER, FAIL), do("wait", fast=True), do("failed"), do("cancel")]
     assert await flows.run(*fast) == ["2", "1 declined"]
     assert await flows.effects() == ["large", "large", "large", "empty", "first", "second", "fast"]
 
@@ -120,7 +121,7 @@ async def test_mistakes_and_uncaught_outcomes_fail_permanently_and_reach_an_erro
         ("step", [do("step", "outer", each=[spawn("inner")])]),
         ("step", [do("step", "outer", each=[NEVER])]),
         ("200", [spawn("k" * 201)]),
-        ("wait", [spawn("early", NEVER), RESULTS]),
+        ("unfinished", [spawn("early", NEVER), RESULTS]),
     ]
     letters = await asyncio.gather(*(flows.dead_letter(*script) for _, script in mistakes))
     for (word, _), letter in zip(mistakes, letters, strict=True):

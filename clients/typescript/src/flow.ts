@@ -3,7 +3,7 @@
 import { status } from "@grpc/grpc-js";
 import { Children, type Items, pagesOf } from "./children.js";
 import type { NewJob } from "./client.js";
-import { invalid, RaftschedError } from "./errors.js";
+import { invalid, isRetryable, RaftschedError } from "./errors.js";
 import type { Backend, Execution } from "./execution.js";
 import { PermanentError, Suspended, WaitTimeout } from "./failures.js";
 import { type CheckWaitResponse, ChildService, WaitOutcome } from "./gen/raftsched/v1/child_pb.js";
@@ -79,6 +79,8 @@ export class Flow {
     return this.#wait(async () => {
       checkOptions(options, { timeoutMs: "a number", failFast: "a boolean" });
       const target = { ...this.#spawns, failFast: options.failFast ?? false };
+      // Two zeros would mean all spawns, including those that follow this wait.
+      if (target.afterSpawn === target.throughSpawn) return;
       const { outcome } = await this.#check(target, options, "all children ended");
       if (outcome === WaitOutcome.DONE) this.#spawns.afterSpawn = target.throughSpawn;
     });
@@ -144,5 +146,5 @@ export class Flow {
 /** Makes a refusal with this code permanent, if the next attempt would get it too. */
 function permanentIf(code: status, error: unknown): unknown {
   if (!(error instanceof RaftschedError) || ["LEASE_OVER", "NODE_TOO_OLD"].includes(error.reason)) return error;
-  return error.code === code ? new PermanentError(error.message, { cause: error }) : error;
+  return error.code === code && !isRetryable(error) ? new PermanentError(error.message, { cause: error }) : error;
 }
