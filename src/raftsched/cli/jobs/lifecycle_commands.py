@@ -221,7 +221,7 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
         warn(f"the job's other executions could not be read: {error}")
         return
     others = [one for one in newest if one.state not in _ENDED and one.id < (started.execution_id or math.inf)]
-    if not started.skipped and (waiting := next((one for one in others if one.retry_time), None)):
+    if not started.skipped and (waiting := next((one for one in others if one.retry_time and not one.waiting), None)):
         warn(
             f"execution {waiting.id} of this job still waits for its retry, so the work may be done twice. To run it"
             f" once, use `raftsched job retry` in place of a trigger, or `raftsched execution cancel {waiting.id}` now"

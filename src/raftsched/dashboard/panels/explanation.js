@@ -21,6 +21,9 @@ const NORMAL = [
   "NOT_SCHEDULED",
   "NOT_CREATED_YET",
   "UPSTREAM_UNFINISHED",
+  "NOT_NEEDED",
+  "WAITS_FOR_CHILDREN",
+  "WAITS_FOR_SIGNAL",
 ];
 
 /** @param {string | null} job_id @param {{day?: string, time?: string}} [when] */

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.client import RetryPolicy, Worker, current_context
+from raftsched.client import Node, RetryPolicy, Worker, current_context
 from raftsched.testing import LocalCluster
 from tests.unit.cli.conftest import CommandLine
 
@@ -65,3 +65,9 @@ def test_a_signal_carries_json_and_is_set_once(cluster: LocalCluster) -> None:
     assert cli.failure("job", "signal", "4", "paid", "0")[1]["reason"] == "SIGNAL_CONFLICT"
     cluster.run_until_idle()
     assert approve.sent(4).result() == {"amount": 120}
+
+
+def test_a_waiting_step_is_shown_as_running(cluster: LocalCluster) -> None:
+    workflow = cluster.client.create_workflow([Node("approve", approve.prepare().spec)])
+    cluster.run_until_idle()
+    assert [step.state for step in cluster.client.workflow_run(workflow.id).nodes] == ["RUNNING"]
