@@ -412,7 +412,10 @@ class SimClient(ChangeCalls):
         await self._put_calendars(record.spec for record in records if record.spec is not None)
         try:
             response = await self._call(*creation(records))
-        except (NameTaken, InvalidField) as error:
+        except (NameTaken, InvalidField, NodeTooOld) as error:
+            # A node that has restarted from a state of an earlier level refuses an error step.
+            if isinstance(error, NodeTooOld) and records[-1].rule != ANY_FAILED:
+                raise
             if isinstance(error, InvalidField):
                 check_became_invalid(error)
             if self._tries == 1:

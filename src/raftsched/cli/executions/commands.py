@@ -144,7 +144,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("step", step_of(found)),
         ("handler", found.handler),
         ("state", found.state),
-        ("waits", found.wait_reason),
+        ("waits", found.wait_reason.removeprefix("waits ")),
         *family_facts(found),
         ("progress", found.progress and progress_text(found.progress)),
         ("cancel requested", "yes" if found.cancel_requested else None),

@@ -225,7 +225,7 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         *setting_facts(job),
         ("labels", job.labels),
         ("paused", job.pause_time),
-        ("waits", job.wait_reason),
+        ("waits", job.wait_reason.removeprefix("waits ")),
         *family_facts(job),
         ("pause note", job.pause_note),
         ("registered", job.create_time),

@@ -336,11 +336,6 @@ def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> di
     return cells
 
 
-def _execution_cell(execution: ExecutionRecord) -> Cell:
-    """A step that waits for its children or a signal is in progress, and not waiting for a retry."""
-    return Cell(states.RUN_STATE_RUNNING if execution.waiting else _OF_EXECUTION[execution.row.status], execution)
-
-
 def _cell(record: OccurrenceRecord) -> Cell:
     if record.execution is not None:
         return Cell.of(record.execution)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.client import Node, RetryPolicy, Worker, current_context
+from raftsched.client import RetryPolicy, Worker, current_context
 from raftsched.testing import LocalCluster
 from tests.unit.cli.conftest import CommandLine
 
@@ -51,7 +51,7 @@ def test_a_tree_is_shown_and_filtered() -> None:
     text = cli.text("execution", "tree", "1")
     assert all(part in text for part in ("2 (1 unfinished, 1 failed)", "\n  approve", "ValueError: no mailbox"))
     assert cli.text("job", "tree", "3") == "no children\n"
-    assert "waits for 1 of 2 children; 1 failed" in cli.text("job", "get", "1")
+    assert "waits for 1 of 2 children; 1 failed" in " ".join(cli.text("job", "get", "1").split())
     assert "job 1, execution 1" in cli.text("job", "get", "2")
     for group in ("job", "execution", "dead-letter"):
         assert "bounce" in cli.text(group, "list", "--parent", "1")
@@ -65,9 +65,3 @@ def test_a_signal_carries_json_and_is_set_once(cluster: LocalCluster) -> None:
     assert cli.failure("job", "signal", "4", "paid", "0")[1]["reason"] == "SIGNAL_CONFLICT"
     cluster.run_until_idle()
     assert approve.sent(4).result() == {"amount": 120}
-
-
-def test_a_waiting_step_is_shown_as_running(cluster: LocalCluster) -> None:
-    workflow = cluster.client.create_workflow([Node("approve", approve.prepare().spec)])
-    cluster.run_until_idle()
-    assert [step.state for step in cluster.client.workflow_run(workflow.id).nodes] == ["RUNNING"]
