@@ -1,7 +1,7 @@
 """Runs the walks that cancel, replay or remove families (store/executions/family_walks.py), after each log entry.
 
 Walks take turns, so a small tree never waits for the end of a large one. While any remain, the leader proposes Tick.
-Each step function returns the position at which its walk goes on, or None when the walk is done.
+Each step function returns the position at which its walk continues, or None when the walk is done.
 """
 
 from collections.abc import Callable

@@ -131,7 +131,7 @@ def without_cancelled(
 def has_open_family(context: ApplyContext, execution_key: bytes) -> bool:
     """Whether the execution is an unfinished parent, or an open dead letter with children.
 
-    A cancel of such an execution is never refused, and does not wait for a worker: a handler that went on would take
+    A cancel of such an execution is never refused, and does not wait for a worker: a handler that continued would take
     the end of its children for the end of its wait.
     """
     family = families.of_execution(context.writer, execution := keys.unpack_id(execution_key))

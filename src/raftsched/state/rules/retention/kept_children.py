@@ -23,7 +23,7 @@ def is_open(context: ApplyContext, family: Family) -> bool:
 
 
 def keepers(context: ApplyContext, jobs: Sequence[int]) -> dict[int, Family]:
-    """Maps each of these ascending jobs that must stay to its family: it is open, or its cancel is under way."""
+    """Maps each of these ascending jobs that must stay to its family: it is open, or its cancel is in progress."""
     found: dict[int, Family] = {}
     for children, count in families.ranges_among(context.writer, jobs):
         family = families.get(context.writer, children.family)

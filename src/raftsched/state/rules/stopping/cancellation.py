@@ -58,7 +58,7 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Contai
     """Cancels a job and its unfinished executions.
 
     The caller has checked that no handler is running any of them. Each is ready, waits for its next attempt, or is
-    leased to a worker that has agreed not to start it. Only those in `revoked` may run; their workers are told to stop.
+    leased to a worker that has agreed not to start it. Only those in `revoked` may run; their workers are notified.
     """
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)

@@ -134,7 +134,7 @@ def test_a_cancel_reaches_all_descendants_and_none_starts_meanwhile(
     assert remains.check(node.machine, deletes=cancel is cancel_job) == {}
 
 
-def test_the_workers_of_a_cancelled_parent_and_of_its_child_are_told_to_stop(node: Node) -> None:
+def test_the_workers_of_a_cancelled_parent_and_of_its_child_are_asked_to_stop(node: Node) -> None:
     root = Parent(node)
     root.spawn(1)
     child = next_child(root)
