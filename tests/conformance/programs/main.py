@@ -131,7 +131,8 @@ async def once(context: Context, _payload: bytes) -> bytes:
 
 @handler
 async def compute(_context: Context, payload: bytes) -> None:
-    await asyncio.sleep(0)
+    # A long computation first lets all slots fill, so that their handlers wake together.
+    await asyncio.sleep(0.1 if int(payload) >= 100 else 0)
     end_s = time.monotonic() + int(payload) / 1000
     while time.monotonic() < end_s:
         pass

@@ -33,6 +33,7 @@ from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.stacks import awaiting_frames
 from raftsched.client.worker.threads import Call, DaemonThreads
+from raftsched.client.worker.time_slices import Sliced, TimeSlices
 from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, HandlerWatchdog, Runner
 
 logger = logging.getLogger(__name__)
@@ -104,6 +105,7 @@ class RunnerPool:
         # when its handler ends, or when `close` gives up on it, so each lease is released once.
         self._unreleased: set[Runner] = set()
         self._failures = FailureReporter()
+        self._slices = TimeSlices(self.now_s)
         # Whether Sentry was active when the latest block arrived. It is not checked for each execution, to save time.
         self._has_sentry = False
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
@@ -383,7 +385,8 @@ class RunnerPool:
         runner = Runner()
         # Each runner gets its own copy, so that a handler's changes to context variables end with that runner.
         context = self._context.copy()
-        runner.task = asyncio.get_running_loop().create_task(self._run(runner, burst_began_s), context=context)
+        sliced = Sliced(self._run(runner, burst_began_s), self._slices)
+        runner.task = asyncio.get_running_loop().create_task(sliced, context=context)
         self._runners.add(runner)
         self._idle.clear()
         runner.task.add_done_callback(lambda _task: self._runner_ended(runner))
