@@ -80,7 +80,7 @@ class Sliced(Coroutine[Any, None, None]):
 
     def __await__(self) -> Generator[Any, None, None]:
         """Task factories such as Sentry's await the coroutine inside one of their own."""
-        return self  # type: ignore[return-value]
+        return self
 
     def __next__(self) -> Any:
         return self.send(None)
