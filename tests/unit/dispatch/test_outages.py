@@ -248,6 +248,26 @@ def test_a_job_that_an_earlier_level_created_between_outages_loses_no_tick(tmp_p
         assert (node.skipped(old), node.skipped(new)) == ([skip(1, MONTH - 1)], [skip(2_001, MONTH - 1)])
 
 
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+def test_pauses_and_cancels_between_outages_are_exact_across_the_rise(tmp_path: Path, level: int) -> None:
+    node = Node(tmp_path, level=level)
+    with closing(node.machine):
+        (paused,) = create(node, ticks_ms=minutely(64))
+        come_back(node, 2_000)
+        (cancelled,) = create(node, ticks_ms=minutely(64, first=2_000))
+        come_back(node, 5_000)
+        node.do(command_pb2.PauseJob(job=paused))
+        come_back(node, 8_000)
+        node.do(command_pb2.ResumeJob(job=paused))
+        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+        come_back(node, MONTH)
+        node.do(command_pb2.CancelJob(job=cancelled))
+        node.tick()
+        catch_up(node)
+        assert node.skipped(cancelled) == [skip(2_001, MONTH, SKIP_REASON_CANCELLED)]
+        assert node.skipped(paused) == [skip(1, 5_000), skip(5_001, 8_000, SKIP_REASON_PAUSED), skip(8_001, MONTH - 1)]
+
+
 def test_a_cancelled_job_uses_its_calendar_until_its_missed_ticks_are_counted(node: Node) -> None:
     node.do(calendars.put("2030-01-01"))
     (job,) = node.want(JobsCreated, calendars.job_with("closed", version=calendars.version(node))).job_ids

@@ -117,7 +117,7 @@ def _note_needed_ticks(context: ApplyContext, jobs: Iterable[tuple[bytes, bytes]
             settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
             schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
             outages.note_settings(context, schedule, settings)
-            outages.pin(context, schedule, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+            outages.pin_past(context, schedule, job_key, job_row)
             outages.note_downstreams(context, job_row[rows.JOB_SCHEDULE], job_key)
 
 

@@ -11,7 +11,7 @@ A *join* is a job with several upstreams. If its roots have different schedules,
 join must know whether the others have skipped that tick or never had it. Such schedules get the longest lookback.
 
 Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback. At the rise to level 4, a
-scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts.
+scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts and the pauses.
 """
 
 from collections.abc import Iterable
@@ -96,6 +96,16 @@ def pin_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         pin(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), _due_until_ms(context, job_key, job_row))
 
 
+def pin_past(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
+    """Pins the job's start and both ends of its last pause, which have no pins if an earlier level stored them."""
+    pin(context, schedule, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
+    for time_ms in rows.PAUSE.unpack_from(pause) if pause else ():
+        if 0 < time_ms <= context.now_ms:
+            jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(keys.unpack_id(job_key))
+            pin(context, schedule, time_ms - jitter_ms)
+
+
 def deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes, reason: int) -> bytes:
     """Pins a cancel, and returns the DEFERRED_SKIP of the job's due ticks beyond the table's end; b"" if it has none.
 
@@ -105,6 +115,8 @@ def deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, job
     handled_ms, until_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), _due_until_ms(context, job_key, job_row)
     if until_ms // SECOND_MS <= handled_ms // SECOND_MS or not pin(context, schedule, until_ms):
         return b""
+    # The scan at the rise to level 4 may not have reached this job yet, and passes over cancelled jobs.
+    pin_past(context, schedule, job_key, job_row)
     return rows.DEFERRED_SKIP.pack(max(handled_ms, context.ticks.last(schedule.id)), until_ms, reason)
 
 
