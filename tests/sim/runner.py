@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Outcome, Settings, simulate
@@ -71,7 +72,7 @@ def for_consensus(seed: int, settings: Settings) -> Settings:
 
 
 def for_outages(settings: Settings) -> Settings:
-    """Returns settings for `--outages`: the seed's nodes and faults, without clients or retention."""
+    """Returns settings for `--outages`: the seed's nodes and faults, without clients. Events expire, but no history."""
     return Settings(
         nodes=settings.nodes,
         clients=0,
@@ -79,7 +80,7 @@ def for_outages(settings: Settings) -> Settings:
         plan=settings.plan,
         log_keep_entries=settings.log_keep_entries,
         round_us=settings.round_us,
-        retention=RetentionSettings(age_ms=0, request_id_age_ms=0),
+        retention=RetentionSettings(age_ms=0, request_id_age_ms=0, event_age_ms=HOUR_MS),
         has_outages=True,
     )
 

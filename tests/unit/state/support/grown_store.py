@@ -189,7 +189,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
 
 def _usual_values(node: Node, job: int, block: Leased) -> dict[str, Any]:
     return {
-        **dict.fromkeys(("age_ms", "request_id_age_ms", "audit_age_ms", "keep_ms", "ttl_ms"), HOUR_MS),
+        **dict.fromkeys(("age_ms", "request_id_age_ms", "audit_age_ms", "event_age_ms", "keep_ms", "ttl_ms"), HOUR_MS),
         **dict.fromkeys(("action", "backfill", "batch", "concurrency", "node", "number", "passed_after", "weight"), 1),
         **dict.fromkeys(("token", "dropped_token"), block.token),
         **dict.fromkeys(("execution", "execution_id"), block.executions[0]),

@@ -22,7 +22,7 @@ from raftsched.dispatch.reclaim_loop import ReclaimLoop
 from raftsched.dispatch.sweep_loop import SweepLoop
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.errors import JobFinished
-from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
+from raftsched.model.limits import DAY_MS, HOUR_MS, RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands.calendars import unpack_calendar
 from raftsched.state.machine import Machine
@@ -41,7 +41,7 @@ MAY_REMAIN = {
         "meta:announced_member meta:retired_names meta:rewind meta:shard_owners"
     ),
     "single rows of background work": "meta:compacted meta:max_executions meta:reclaimed_until meta:retention",
-    "logs with a size limit": "feed bulk_actions alerts:x",
+    "a log with a size limit": "bulk_actions",
     "windows of time, where new entries evict old ones": (
         "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
     ),
@@ -145,7 +145,11 @@ class _Ending(Node):
         self._run_until_idle()
         self.advance(RETENTION_AGE_MAX_MS + DAY_MS)
         ports = {"machine": self.machine, "submit": self._submit, "clock": self}
-        self._run_until_idle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
+        loops = ReclaimLoop(settings=RetentionSettings(event_age_ms=HOUR_MS), **ports), SweepLoop(**ports)
+        self._run_until_idle(*loops)
+        # The removals are events too.
+        self.advance(HOUR_MS)
+        self._run_until_idle(*loops)
         assert not self.machine.schedules_to_extend(self.now_ms)
 
     def wall_ms(self) -> int:
