@@ -1077,7 +1077,7 @@ class TriggerWorkflow(_message.Message):
     def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: bool = ..., key: _Optional[str] = ...) -> None: ...
 
 class WorkflowOperation(_message.Message):
-    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "drops_unbegun")
+    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "drops_unbegun", "search_at", "newest_at_pass", "searched_until")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -1087,6 +1087,9 @@ class WorkflowOperation(_message.Message):
     HAS_WAITED_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
     DROPS_UNBEGUN_FIELD_NUMBER: _ClassVar[int]
+    SEARCH_AT_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_AT_PASS_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     action: WorkflowAction
     first: int
     count: int
@@ -1096,7 +1099,10 @@ class WorkflowOperation(_message.Message):
     has_waited: bool
     declaration: bytes
     drops_unbegun: bool
-    def __init__(self, action: _Optional[_Union[WorkflowAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: bool = ..., declaration: _Optional[bytes] = ..., drops_unbegun: bool = ...) -> None: ...
+    search_at: int
+    newest_at_pass: int
+    searched_until: int
+    def __init__(self, action: _Optional[_Union[WorkflowAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: bool = ..., declaration: _Optional[bytes] = ..., drops_unbegun: bool = ..., search_at: _Optional[int] = ..., newest_at_pass: _Optional[int] = ..., searched_until: _Optional[int] = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")

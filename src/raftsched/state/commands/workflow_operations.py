@@ -49,10 +49,11 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
                 _apply_action(context, operation, job_key, job_row)
             elif retirement.suspend_if_busy(context, operation, job_key, job_row):
                 context.graph.done(work_key)
-                return steps
+                return steps + (writer.written_rows - written_rows if operation.search_at else 0)
         if operation.declaration:
             retirement.unblock_successors(context, operation, job_key)
         operation.position += 1
+        operation.search_at = 0
         steps += 1 + writer.written_rows - written_rows
     if operation.action == command_pb2.WORKFLOW_ACTION_RETIRE:
         return steps + retirement.end_pass(context, operation, work_key)

@@ -48,6 +48,9 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         # executions. A second retirement is therefore started, which ignores them.
         if _prune_jobs(context, predecessor, jobs) and not any(map(retirement.is_recurring, jobs.values())):
             retirement.start_retirement(context, predecessor, drops_unbegun=True)
+        # The same is true of a retirement that waits for an execution that is too old for this command to cancel.
+        elif retirement.is_searching(context, first):
+            retirement.start_retirement(context, predecessor)
 
 
 def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:

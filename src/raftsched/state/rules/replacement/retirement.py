@@ -9,15 +9,21 @@ While the retirement is suspended, a finished step may start another step that t
 only a pass that never had to wait proves that all jobs are idle. The operation's action then changes to CANCEL, for a
 final pass.
 
+A job with unlimited overlap may have an unfinished execution anywhere in its history. From level 4 on, the retirement
+searches all of it, in parts. After each part it goes to the back of the work queue, which counts as waiting.
+
 A replaced job's *successor* is the job that has taken its name. A *root* is a job without upstreams.
 """
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.dependencies import suppression, workflows
 from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.state.rules.replacement import instance_transfer, overlap_links
@@ -27,7 +33,7 @@ from raftsched.store.jobs import declared_keys, job_table, predecessors, retirem
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.jobs.declarations import operation_actions, queued_dependency_work, with_prefix
 from raftsched.store.jobs.dependency_rows import WorkKind
-from raftsched.v1 import apply_pb2, execution_pb2
+from raftsched.v1 import apply_pb2, execution_pb2, worker_pb2
 
 # The most items of the work queue that `end_pass` scans for work that concerns the retiring jobs. If there are more,
 # the retirement is queued again behind them.
@@ -55,6 +61,7 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
         declaration=declared_keys.key_of(declared),
         drops_unbegun=drops_unbegun,
     )
+    _begin_pass(context, operation)
     context.writer.put(context.tables.declared, retiring_key(operation), b"")
     declarations.index_retired_steps(context, declared, retiring_key(operation))
     operation_queue.save(context, operation)
@@ -87,28 +94,75 @@ def suspend_if_busy(
 ) -> bool:
     """Suspends the retirement if the job has an unfinished execution or pending runs.
 
-    Returns whether the retirement must leave the work queue. `on_executions_ended` or `wake_retirement` queues it
-    again.
+    Returns whether the retirement must leave the head of the work queue. `on_executions_ended` or `wake_retirement`
+    queues it again, unless the search of a long history has already done so.
     """
-    executions, _ = unfinished.in_flight(context, job_key, job_row)
+    if operation.search_at:
+        return _search_history(context, operation, job_key, job_row)
+    executions, has_older = unfinished.in_flight(context, job_key, job_row)
     if operation.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         # Unstarted executions of a root are ignored, except replays. The prune has already handled the replays that
         # existed then, so a person has requested this one since, and the retirement waits for it.
         executions = [
             one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
-    if not executions and not _has_pending_runs(context, job_key, job_row):
+    if executions or _has_pending_runs(context, job_key, job_row):
+        place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
+        _suspend(context, operation, place)
+        return True
+    if not has_older or context.level < levels.LEVEL_4:
         return False
-    place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
+    operation.search_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+    return _search_history(context, operation, job_key, job_row)
+
+
+def _search_history(
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+) -> bool:
+    """Searches the next part of the job's history, newest first. The result is that of `suspend_if_busy`.
+
+    It also cancels the unstarted executions that were too old for the job's prune.
+    """
+    depends = context.catalog.profile(job_row[rows.JOB_PROFILE]).depends
+    is_pruned = retirement_flags.flag_of(context.writer, job_key) == retirement_flags.PRUNED
+    drops_unstarted = is_pruned and not (depends and workflows.workflow_of(context, job_key))
+    for _ in range(unfinished.MAX_EXECUTIONS):
+        execution_key = keys.pack_id(operation.search_at)
+        # Retention removes an execution only if all older ones have finished, so a missing one ends the search.
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None or operation.search_at <= operation.searched_until:
+            return False
+        # Each read counts against the work queue's budget.
+        context.writer.written_rows += 1
+        if drops_unstarted and unfinished.is_unstarted(execution_row):
+            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+        elif execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
+            _suspend(context, operation, _awaited_key(execution_row))
+            return True
+        operation.search_at = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+        if not operation.search_at:
+            return False
+    operation.has_waited = True
+    operation_queue.save(context, operation)
+    operation_queue.enqueue(context, operation)
+    return True
+
+
+def is_searching(context: ApplyContext, first: int) -> bool:
+    """Whether a retirement of the jobs from the id `first` on is in the middle of a long history."""
+    found = with_prefix(context.writer, context.tables.declared, declared_keys.operations_of(first))
+    return any(command_pb2.WorkflowOperation.FromString(value).search_at for _, value in found)
+
+
+def _suspend(context: ApplyContext, operation: command_pb2.WorkflowOperation, place: bytes) -> None:
     if context.writer.get(context.tables.declared, place) is not None:
         # An earlier retirement of the same jobs already waits for the same execution or job, and will cancel those jobs
         # afterwards. This retirement is redundant, and is deleted.
         context.writer.delete(context.tables.declared, operation_queue.key_of(operation))
-        return True
+        return
     operation.has_waited = True
     operation_queue.save(context, operation)
     context.writer.put(context.tables.declared, place, operation_queue.key_of(operation))
-    return True
 
 
 def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -159,10 +213,16 @@ def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, wo
     if is_quiet:
         operation.action = command_pb2.WORKFLOW_ACTION_CANCEL
     else:
+        _begin_pass(context, operation)
         context.graph.done(work_key)
         operation_queue.enqueue(context, operation)
     operation_queue.save(context, operation)
     return scanned // _READS_PER_STEP
+
+
+def _begin_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
+    if context.level >= levels.LEVEL_4:
+        operation.searched_until, operation.newest_at_pass = operation.newest_at_pass, context.state.executions
 
 
 def _awaited_key(execution_row: bytes) -> bytes:
