@@ -31,7 +31,7 @@ class Spans:
         return headers
 
     def adopt(self, headers: Mapping[str, str]) -> None:
-        """Makes the span that these headers from another process identify the current span."""
+        """Continues another process's trace: the span that these headers identify becomes the current span."""
         otel_context.attach(_W3C.extract(headers))
 
     def call(self, request: object) -> AbstractContextManager[object]:
@@ -78,7 +78,11 @@ def _attributes(batch: worker_pb2.LeaseBatch) -> dict[str, str | int]:
 
 
 def _record(span: trace.Span, error: BaseException) -> None:
-    """Records the failure on the span in the form sent to the cluster, which also works for handlers in processes."""
+    """Records the failure on the span.
+
+    The error's class, message and traceback are taken from the report that the cluster gets. That report describes the
+    original exception even if the handler ran in a child process.
+    """
     report = report_of(error)
     if report.snooze:
         span.add_event("snoozed", {"raftsched.delay_ms": report.retry_after_ms})

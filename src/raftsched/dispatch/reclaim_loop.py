@@ -1,7 +1,8 @@
 """The leader's background loop for retention: proposes Reclaim, slowly enough not to delay other work.
 
-It proposes only while something is due. Levels 1 to 3 have no expiry index, and search in passes over all tables, whose
-steps come more slowly while they find nothing.
+Each Reclaim is one *step*. From level 4 on, the expiry index says when something is due for removal, and the loop
+proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many steps, and slow
+down while they find nothing.
 
 Retention never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs
 on the core thread.
@@ -28,8 +29,9 @@ SCANNING_WAIT_S = 0.25
 # threshold is half of LIMIT, because a step also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
-# Steps also speed up when the expiry index lags by more than this. Until then, counting the executions of many jobs
-# yields to the burst of work that has caused it.
+# Steps also speed up when the oldest check in the expiry index is overdue by more than this. A shorter lag is
+# tolerated: a burst of executions adds a check for each job with `max_executions`, and those checks should not compete
+# with the burst.
 MOST_LAG_MS = 30_000
 # Removals are logged at most this often.
 LOG_EVERY_S = 60.0

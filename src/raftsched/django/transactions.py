@@ -78,10 +78,11 @@ class Transaction:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether the transaction covers a caller that has it in its context.
+        """Whether the calling code, which found this transaction in its `contextvars` context, counts as inside it.
 
-        With AUTOCOMMIT off in the settings, any query begins a transaction. One at import time must not cover all the
-        requests or tasks that the process later runs in other threads.
+        That is true with one exception. With AUTOCOMMIT off in the settings, any query begins a transaction, even at
+        import time. Outside `atomic()`, such a transaction counts only in its own thread. Otherwise it would cover all
+        the requests or tasks that the process later runs in other threads.
         """
         is_implicit = not (self.connection.settings_dict["AUTOCOMMIT"] or self.is_in_block)
         return not is_implicit or self._thread_id == threading.get_ident()
@@ -125,7 +126,8 @@ class Transaction:
         # After a failed statement, PostgreSQL turns a COMMIT into a rollback, and Django does not notice.
         if not commits or _libpq_status(self.connection) == _PQTRANS_INERROR:
             pending.roll_back_to(0)
-        # An exception may come from the commit or from a callback. A callback that runs first shows which it was.
+        # An exception may come from the commit, or from an on_commit callback after a successful commit. To distinguish
+        # the two, a callback that records the commit is inserted before the application's callbacks.
         commits_seen: list[bool] = []
         if not self.is_manual:
             # The callbacks of a test must keep their positions, by which `captureOnCommitCallbacks` finds its own.
@@ -279,7 +281,7 @@ def _set_autocommit(
     autocommit: bool,
     force_begin_transaction_with_broken_autocommit: bool = False,
 ) -> None:
-    # Only `atomic()` passes the last argument.
+    # Only `atomic()` sets this flag, so the call belongs to an atomic block and begins no manual transaction.
     if force_begin_transaction_with_broken_autocommit:
         original(connection, autocommit, force_begin_transaction_with_broken_autocommit)
     elif autocommit:

@@ -1,4 +1,4 @@
-"""Has the leader rewind the replicated clock after the nodes' wall clocks were set back.
+"""On the leader, rewinds the replicated clock after the nodes' wall clocks were set back.
 
 The replicated clock is the time that leaders stamp on log entries. It normally never decreases, so it stands still
 while it is ahead of the wall clocks. A small difference is waited out. For a large one, the leader appends a rewind

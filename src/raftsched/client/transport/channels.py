@@ -55,7 +55,8 @@ class _Channel:
                 return await method(request, **options)
             except grpc.aio.AioRpcError as failure:
                 error = translate_proxy_error(from_rpc(failure))
-            # Raised inside the `except`, the error would keep gRPC's call alive, and that call its connection.
+            # The error is raised outside the `except` block. Otherwise its `__context__` would refer to gRPC's call,
+            # which would keep the connection alive.
             raise error
 
         return call
@@ -137,7 +138,7 @@ class ChannelPool(NodePool):
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
-        # The credentials of the current connections. For files, they follow the files' content.
+        # The credentials of the current connections. If they come from files, they are replaced when the files change.
         self._credentials = self._newest_credentials()
         # The connection that takes new calls, by address.
         self._current: dict[str, _Connection] = {}

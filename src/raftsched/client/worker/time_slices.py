@@ -1,8 +1,8 @@
 """Keeps coroutine handlers that compute from adding up to a blocked event loop.
 
 asyncio runs all ready tasks before it polls sockets and timers again. If 100 handlers wake together and compute for
-150 ms each, no heartbeat leaves for 15 s. So the runners share a time slice, and once it is used up, those that are
-ready wait for the loop's next iteration.
+150 ms each, no heartbeat leaves for 15 s. So the *runners*, the asyncio tasks that call handlers (runners.py), share a
+time slice, and once it is used up, those that are ready wait for the loop's next iteration.
 """
 
 import asyncio
@@ -47,7 +47,8 @@ class TimeSlices:
 class Sliced(Coroutine[Any, None, None]):
     """Wraps the coroutine of an asyncio task, and resumes it only within the time slices.
 
-    Its start is never delayed. The runner pool paces starts itself, and releases executions that wait too long.
+    The coroutine's first step is never delayed. The runner pool (runners.py) already limits how fast handlers start,
+    and hands executions back to the cluster if they wait too long for their start.
     """
 
     def __init__(self, coroutine: Coroutine[Any, None, None], slices: TimeSlices) -> None:

@@ -97,7 +97,7 @@ def node_checks(config: NodeConfig, in_use: NodeTls, *, serves_peers: bool) -> l
         try:
             (handshake.check_issuer if serves_peers else handshake.check_known_issuer)(tls.pair, tls.bundle)
         except UnusableFile as problem:
-            # The message names both files. The culprit is the one that has changed.
+            # The error concerns both the certificate and the CA bundle. If only the bundle has changed, it is to blame.
             if tls.pair == in_use.pair and tls.bundle != in_use.bundle:
                 problem.path = tls.bundle.path
             raise
@@ -130,7 +130,11 @@ def _own_host(config: NodeConfig) -> str:
 
 
 def _check_keeps_a_host(pair: KeyPair, in_use: KeyPair, own_host: str) -> None:
-    """Catches another server's certificate, even if clients call the node under a name that it does not know."""
+    """Requires the new certificate to cover the node's own host, or one of the hosts of the certificate in use.
+
+    That catches a certificate that was meant for another server, even if the node's settings lack the host name that
+    clients use.
+    """
     handshake.check_host(pair, list(dict.fromkeys([*handshake.hosts_of(in_use), own_host])))
 
 

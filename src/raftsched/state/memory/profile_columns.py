@@ -1,4 +1,8 @@
-"""The settings of many jobs or executions as arrays, so that a command needs no `Profile` object for each."""
+"""The settings of many jobs or executions as arrays, so that a command needs no `Profile` object for each.
+
+A *profile* is an interned set of job settings. It consists of a tenant, a concurrency key, and all other fields, which
+many profiles share and which this module calls the *settings*.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -92,7 +96,7 @@ class ProfileColumns:
         self._records = records
         self._table = table
         self._settings = records["settings"].astype(np.int64)
-        # Caches `counts`, and has the numbers of its keys.
+        # The cached result of `counts`, and the position in `SettingsTable.traits` of each of its keys.
         self._counts: Mapping[Traits, int] | None = None
         self._traits_numbers: list[int] = []
 
@@ -126,7 +130,7 @@ class ProfileColumns:
         return by_number[self["traits"]]
 
     def settings(self) -> list[profiles.Profile]:
-        """Returns each item's shared settings, as a profile without id, tenant, concurrency key or valid lane."""
+        """Returns each item's settings as a `Profile`. Do not use its id, tenant, concurrency key or lane."""
         return [*map(self._table.decoded.__getitem__, self._settings.tolist())]
 
 

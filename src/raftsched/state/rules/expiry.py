@@ -2,15 +2,16 @@
 
 The index (store/records/expiry_rows.py) has two kinds of rows:
 
-* A *check* says "examine these subjects at this time".
+* A *check* says "examine these subjects at this time". A *subject* is, for example, an execution, a job or a session.
 * A *waiter* is an execution that must stay until some event, such as the replay of a dead letter. The event *wakes* it
   by adding a check.
 
-Both are only hints. Reclaim decides by the subject's current state, and adds a new row for a subject that stays. A
-stale or duplicate row is therefore harmless, whereas a missing one is a leak.
+Both are only hints. Reclaim, the command that enforces retention, decides by the subject's current state, and adds a
+new row for a subject that stays. A stale or duplicate row is therefore harmless, whereas a missing one is a leak.
 
-Invariant: whatever can expire has a check or is a waiter, except for the executions that the cursor of the default age
-has yet to reach (commands/retention.py).
+Invariant: whatever can expire has a check or is a waiter, with one exception. Reclaim also walks through all executions
+in order of id as they reach the default retention age (commands/retention.py). An execution that this cursor has yet to
+reach needs no row for that age.
 """
 
 from collections.abc import Sequence
@@ -27,7 +28,8 @@ from raftsched.store.jobs import job_heads, job_table
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing, waiters_of
 
-# The most numbers in a new check. It is a multiple of each kind's width, and keeps the row within half an LMDB page.
+# A check's row lists its subjects as 64-bit numbers, `Check.width` for each. A new row has at most this many numbers.
+# That is a multiple of every width, so no subject is split, and it keeps the row within half an LMDB page.
 _MOST_NUMBERS = 240
 
 
@@ -48,7 +50,10 @@ def check_now(context: ApplyContext, kind: Check, numbers: Sequence[int]) -> Non
 
 
 def at_age(own_age_ms: int, since_ms: int) -> tuple[Timing, int]:
-    """Returns when something from `since_ms` reaches its job's retention age, or the default if `own_age_ms` is 0."""
+    """Returns the timing and the time of a check that is due one retention age after `since_ms`.
+
+    `own_age_ms` is the job's retention age, or 0 if the job uses the cluster's default.
+    """
     return (Timing.AT if own_age_ms else Timing.AFTER_DEFAULT_AGE), since_ms + own_age_ms
 
 
@@ -57,7 +62,7 @@ def check_job_at_age(context: ApplyContext, job_key: bytes, job_row: bytes, sinc
 
 
 def drop_job_check(context: ApplyContext, job_key: bytes, job_row: bytes, since_ms: int) -> None:
-    """Undoes `check_job_at_age`. This only frees the row sooner."""
+    """Deletes the check that `check_job_at_age` added. This only saves space, since a stale check is harmless."""
     key = CHECK_KEY.pack(*_at_age_of(context, job_row, since_ms), Check.JOBS, keys.unpack_id(job_key))
     context.writer.delete(context.tables.expiry, key)
 
@@ -71,7 +76,7 @@ def add_waiter(context: ApplyContext, awaited: Awaited, job: int, number: int, e
 
 
 def awaited_jobs(context: ApplyContext, awaited: Awaited, jobs: Sequence[int]) -> set[int]:
-    """Returns those of the jobs that have waiters of this kind."""
+    """Returns those of the jobs in which some waiter awaits an event of the kind `awaited`."""
     return set(ids_with_rows(context.writer.cursor(context.tables.expiry), bytes((awaited,)), jobs))
 
 
@@ -93,7 +98,10 @@ def default_max_executions(context: ApplyContext) -> int:
 
 
 def on_run_ended(context: ApplyContext, job: int, scheduled_for_ms: int) -> None:
-    """Call when an execution ends, and when a dead letter is resolved."""
+    """Wakes the executions that wait for this run of the job, or for any of its runs.
+
+    Call when an execution ends, and when a dead letter is replayed or discarded.
+    """
     wake(context, job, scheduled_for_ms)
     wake(context, job, 0)
 
@@ -108,7 +116,8 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
             if job in awaited:
                 on_run_ended(context, job, scheduled_for_ms)
     if arrays.any_true(batch.causes != 0):
-        # The job's current retention counts, but a replay or a queued trigger can start with earlier settings.
+        # Retention follows the job's current settings. A replay or a queued trigger may carry older settings, so the
+        # profiles are read from the jobs instead of from the executions.
         profiles = job_heads.profiles_of(context.writer, jobs)
         columns = context.catalog.columns(profiles + (profiles == 0) * batch["profile"])
     if any(traits.retention_age_ms for traits in columns.counts):
@@ -124,7 +133,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 
 def on_retention_changed(context: ApplyContext, job_key: bytes, job_row: bytes, *, of_age: bool) -> None:
-    """Has the job examined again, and with `of_age` each of its executions too."""
+    """Adds an immediate check of the job. If the retention age has changed (`of_age`), also of its executions."""
     if context.level < levels.LEVEL_4:
         return
     job = keys.unpack_id(job_key)
@@ -154,7 +163,11 @@ def on_upstream_failed(context: ApplyContext, job_key: bytes, job_row: bytes) ->
 
 
 def check_upstream_failed(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
-    """Call when an upstream or a declaration no longer keeps these jobs, in case they are UPSTREAM_FAILED."""
+    """Adds an immediate check for those of the jobs that are UPSTREAM_FAILED.
+
+    Such a job is kept while an upstream could revive it, or while a deployment would create it again
+    (retention/expired_jobs.py). Call when one of these reasons may have ended.
+    """
     found = job_table.get_many(context.writer, job_keys)
     failed = [keys.unpack_id(key) for key, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED]
     check_now(context, Check.JOBS, failed)

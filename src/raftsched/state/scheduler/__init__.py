@@ -36,6 +36,13 @@ Priority 1 gets a tenth of the lease. A and B split the other 18 by their weight
 but the limit stops `bounce` at 4, so `send` gets 8. The lease also *throttles* `bounce`: later leases skip it at no
 cost until one of its executions ends (`throttles.py`).
 
+The modules share these terms:
+
+* A *rank* is 255 minus a priority, so the highest priority sorts first.
+* A *kind* is the set of lanes, across tenants, with the same handler, namespace and limit per concurrency key.
+* A *slot* is the number that identifies what a limit applies to: a queue, tenant, handler or concurrency key.
+* An *entry* is an execution in a lane: its id, and a reference to the stored block that lists it.
+
 The other parts:
 
 * `ready.py` is the entry point. `tenant_queues.py` holds the lanes of one priority in memory, and `blocks.py` and

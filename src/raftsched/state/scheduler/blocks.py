@@ -1,6 +1,9 @@
 """Stores the ready executions in appended blocks, and frees each block as its executions leave.
 
 store/queues/ready_blocks.py has the layout. Blocks are read only to rebuild the lanes when a node starts.
+
+A lease does not remove an execution's record from its block. The record merely stops being *live*: a record is live
+while its execution is PENDING and has no later record.
 """
 
 from collections import Counter
@@ -19,18 +22,18 @@ from raftsched.store.arrays import Ints, Records
 from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY, BlockHead, Statuses, read_live
 from raftsched.store.writer import Writer
 
-# A block is rewritten when one in this many of its records is live, so that a few throttled executions do not keep a
-# large block stored.
+# A block is *sparse*, and is rewritten, once at most one in this many of its records is live. Otherwise a few throttled
+# executions would keep a large block stored.
 SPARSE = 16
-# Fair leases drain all blocks of a backlog evenly, so these become sparse together. One command rewrites this many, and
-# each of the others waits until its next execution leaves.
+# Fair leases drain all blocks of a backlog evenly, so the blocks become sparse together. One command rewrites at most
+# this many. Any other sparse block is considered again when its next execution leaves.
 MOST_REWRITTEN = 32
-# A block's *handle*, which each of its executions keeps in memory, is these bits of its number.
+# A block's *handle* is the low 32 bits of its number. In memory, each ready execution has the handle of its block.
 _HANDLE_MASK = (1 << 32) - 1
-# A block takes 400 bytes of memory, so executions that become ready one by one share blocks of up to this many records.
-# Only the newest few blocks are searched for one of their queue.
+# A block takes 400 bytes of memory, so executions that become ready one by one are added to an existing block of their
+# queue, up to _JOINED_RECORDS records. Only the newest _RECENT_BLOCKS blocks are searched for such a block.
 _JOINED_RECORDS, _RECENT_BLOCKS = 60, 16
-# Bounds the temporary memory of a start.
+# A starting node loads this many records at a time, which bounds its temporary memory.
 _LOADED_AT_ONCE = 100_000
 
 
@@ -99,7 +102,8 @@ class ReadyBlocks:
                 block.live += len(records)
                 self._queues.add_ready(queue, block.head.ready_ms, len(records))
                 return handle
-            # An execution's last record is the live one, so none may be added before a block that may list it.
+            # Of an execution's records, only the last counts as live. If this block may have an old record of one of
+            # the executions, the new record must therefore not go into an earlier block.
             if any(map(value.__contains__, execution_keys)):
                 break
         return None
@@ -110,7 +114,7 @@ class ReadyBlocks:
         return head.number & _HANDLE_MASK
 
     def release(self, queue: int, entries: bytes) -> None:
-        """Counts entries that have left the lanes of a queue.
+        """Subtracts entries that have left a queue's lanes from their blocks' counts of live records.
 
         By the end of the command, each of their executions must be in another state, or have been appended again.
         """

@@ -14,16 +14,23 @@ from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
 from raftsched.store.queues.ready_blocks import CURSOR_BYTES, CURSOR_KEY
 from raftsched.store.writer import Writer
 
-# A suspicion, a queue, and the rank of a priority or WHOLE_QUEUE.
+# What a round-robin runs over, as (suspicion, queue id, rank). With the rank of a priority, it is that priority's
+# tenants and their lanes. With WHOLE_QUEUE, it is the queue's priorities.
 Scope = tuple[int, int, int]
 WHOLE_QUEUE = 0
-# Takes the place of a digest for all worker groups that can run everything in the scope.
+# A worker group is identified by the digest of its handlers. The groups that can run everything in a scope use this
+# value instead, and so share their cursors.
 SHARED = bytes(DIGEST_BYTES)
-# The *owner* of a cursor is a tenant, whose cursor is the id of the lane served last, or one of these two. LAST is the
-# tenant of a priority, or the lower priority of a queue, that was served last. USED is how much of its quantum that
-# tenant has had (0 for all of it), or how many executions the queue has leased since.
+# Within a scope and a worker group, each cursor is stored under a number, its *owner*. In the scope of a priority:
+# * a tenant's id: the lane of that tenant that was served last.
+# * LAST: the tenant that was served last.
+# * USED: how many executions of its quantum that tenant has had; 0 if its turn is over.
+# In the scope WHOLE_QUEUE:
+# * LAST: the rank of the lower priority that was served last.
+# * USED: how many executions the highest priority has had since then.
 LAST, USED = -1, -2
-# A group that has gone keeps its cursors while it has more than this. They then go one by one, with their tenants.
+# The cursors of a worker group without sessions are deleted at once only if there are at most this many, which bounds a
+# command's work. Otherwise each is deleted when its tenant queue runs empty.
 MOST_DROPPED = 10_000
 
 
@@ -46,7 +53,11 @@ class Cursors:
     def move(
         self, scope: Scope, group: bytes, moved: Mapping[int, int], serving: Callable[[], Iterable[HandlerSet]]
     ) -> None:
-        """Stores cursors, which include LAST. A group's first ones replace those of groups that are not `serving`."""
+        """Stores a worker group's `moved` cursors, by owner. They must include LAST.
+
+        When a group stores its first cursors in a scope, the cursors of groups that no longer serve the queue are
+        deleted. `serving` returns the groups that still do.
+        """
         groups = self._cursors.setdefault(scope, {})
         if group not in groups:
             for gone in groups.keys() - {SHARED, *(handlers.digest for handlers in serving())}:

@@ -17,7 +17,8 @@ from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQue
 class EasedLanes:
     """The eased lanes of one priority during one lease, which visits the tenants in order.
 
-    No further lane becomes eased during the lease. `barred` has the kinds of lanes that the lease skips.
+    No further lane becomes eased during the lease. `barred` has the kinds of lanes (see the package's docstring) that
+    the lease skips, because the worker cannot run them or their handler's limit is exhausted.
 
     A lane that the visited tenant lacks is *deferred* to the next tenant that has it. So a turn is cheap both if the
     tenants share all keys, and if each has only a few of them.
@@ -56,8 +57,9 @@ class EasedLanes:
     def open_next(self, queue: TenantQueue, position: int) -> None:
         """Unthrottles the tenant's first eased lane after `position`.
 
-        If the tenant's own limit is exhausted, this unthrottles all its eased lanes. `TenantQueues.leasable` counts an
-        eased lane as available work, but not an unthrottled lane of a throttled tenant.
+        If the tenant's own limit is exhausted, this unthrottles all its eased lanes. They then wait only for the
+        tenant's limit. If they stayed eased, `TenantQueues.leasable` would report them as available work, and the lease
+        loop would propose leases that get nothing.
         """
         ready, current = self._ready, self._current
         while current and queue.open_lanes.size < len(queue.lanes):

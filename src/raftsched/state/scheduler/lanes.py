@@ -1,8 +1,8 @@
 """Lanes in memory: how a batch is divided among them, and how each keeps its executions in order of id.
 
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
-consists of handler, namespace, concurrency limit and concurrency key, with 32 bits each. Without the key, it is the id
-of the lane's *kind*.
+consists of handler, namespace, concurrency limit and concurrency key, with 32 bits each. Lanes that differ only in the
+key are of one *kind*, whose id is the first three of these fields.
 """
 
 import struct
@@ -34,7 +34,8 @@ ENTRY_BYTES = ENTRY.itemsize
 Entries = bytes | bytearray
 SHORT_BYTES = 64 * ENTRY_BYTES
 
-# The bytes of a READY record: all of them, those that are equal within a lane, and those of the lane id.
+# Three overlapping views of a READY record (store/queues/ready_blocks.py): `all` of it, for sorting; the `path` from
+# queue to concurrency key, which is equal within a lane; and the `lane` id.
 _PARTS = np.dtype({"names": ["all", "path", "lane"], "formats": ["S33", "S25", "V16"], "offsets": [0, 0, 9]})
 # A single READY record needs no sorting, and is unpacked several times faster without NumPy.
 _LONE = struct.Struct(">IBI16s8s")
@@ -58,7 +59,10 @@ def records_of(ids: Ints, columns: ProfileColumns) -> Records:
 
 
 def divide(records: Records, blocks: Ints | int) -> Iterator[tuple[int, int, list[Run]]]:
-    """Divides one or more records among their lanes, and yields (queue, rank, runs). `blocks` has their handles."""
+    """Groups one or more READY records by lane. Yields (queue, rank, a Run for each lane) for each priority.
+
+    `blocks` has the handle of each record's stored block (blocks.py), or one handle for all.
+    """
     if len(records) == 1 and isinstance(blocks, int):
         queue, rank, tenant, lane, execution = _LONE.unpack(records.tobytes())
         yield queue, rank, [(tenant, int.from_bytes(lane), execution + blocks.to_bytes(ENTRY["block"].itemsize))]
@@ -116,7 +120,7 @@ def without(entries: Entries, unwanted: bytes) -> tuple[Entries, bytes]:
 
 
 def _span(entries: Entries, others: bytes) -> tuple[int, int]:
-    """Returns the offsets between which the ids range from the first to the last id of `others`."""
+    """Returns the byte range of the entries whose ids lie between the first and the last id of `others`, inclusive."""
     return _offset(entries, oldest(others)), _offset(entries, oldest(others[-ENTRY_BYTES:]) + 1)
 
 

@@ -195,7 +195,7 @@ class Queues:
             self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
     def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:
-        """Counts events, given as numbers of executions by their traits, in the rates of their queues."""
+        """Adds events to their queues' rates. Executions are counted by *traits*, settings that include the queue."""
         for queue, count in sums([traits.queue for traits in found], found.values()).items():
             self.count(flow, queue, count)
 

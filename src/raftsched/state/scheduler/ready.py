@@ -185,10 +185,10 @@ class ReadyQueue:
         return count
 
     def take(self, selection: Selection) -> None:
-        """Gives up the selected executions, and stores the advanced cursors.
+        """Makes a selection final: removes its executions from the ready queue, and stores the advanced cursors.
 
-        The selection has throttled what it used up. So if not all of it is leased, the caller must pass the slots in
-        `selection.allowance.spent` to `limits_eased`.
+        `select` has throttled tenants and lanes on the assumption that all selected executions will be leased. If the
+        caller leases fewer, it must undo that by passing the slots in `selection.allowance.spent` to `limits_eased`.
         """
         for (queue, rank), entries in selection.parts.items():
             self._release(queue, rank, entries)
@@ -283,7 +283,7 @@ class ReadyQueue:
         return {kind.handler for _, ready in self._priorities(queue) for kind in ready.kinds.copy().values()}
 
     def by_namespace(self, queue: str, handler: str) -> Counter[tuple[int, int]]:
-        """Counts a handler's ready executions by the interned name that `read_namespace` turns into their namespace."""
+        """Counts a handler's ready executions by namespace. `read_namespace` turns each key into a namespace's name."""
         counts: Counter[tuple[int, int]] = Counter()
         for _, ready in self._priorities(queue):
             for number, kind in ready.kinds.copy().items():

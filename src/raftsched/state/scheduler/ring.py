@@ -8,7 +8,7 @@ CHUNK = 2_048
 
 
 class Ring:
-    """Most rings have one chunk, `_last`, and no `_chunks` before it.
+    """Keeps its members in sorted lists, the *chunks*: those in `_chunks`, and then `_last`. Most need only `_last`.
 
     Invariant: the chunks together ascend, and only `_last` may be empty. `_bounds[i]` is at least every member of
     `_chunks[i]`, and less than all later members.

@@ -3,9 +3,10 @@
 The package's docstring has the rules. Tenants and lanes take their turns in order of id. Executions that the worker
 cannot run, or whose limit is exhausted, count as absent.
 
-Once a round-robin has gone round, it knows its members, and gives each of them as many rounds at once as fit into the
-lease. So the work grows with the number of lanes that are served, not with the number of executions. Members that may
-compete for one limit keep taking single turns, because the first would otherwise use it up.
+The first round shows which tenants or lanes have work. Each of these members then gets its share of all further rounds
+at once. For example, three lanes that share a lease of 300 get 1 execution each, and then 99 each. So the work grows
+with the number of lanes that are served, not with the number of executions. Members that may compete for one limit keep
+taking single turns, because the first would otherwise use it up.
 """
 
 from bisect import bisect_right
@@ -42,10 +43,14 @@ class Turns:
         allowance: Allowance,
         wait: Callable[[int, Waiter], None],
     ) -> None:
-        """`foreign` has the kinds that the worker cannot run. `wait` records a throttled tenant or kind."""
+        """`foreign` has the kinds of lanes that the worker cannot run.
+
+        `wait` is called for each tenant or kind that this lease throttles, with the slot of the exhausted limit and the
+        callback that unthrottles it.
+        """
         self.rank = rank
         self._ready = ready
-        # The kinds that this lease skips.
+        # The *barred* kinds, which this lease skips: the worker cannot run them, or their handler's limit is exhausted.
         self._barred = foreign | ready.throttled_kinds
         self._eased = EasedLanes(ready, self._barred, allowance) if ready.eased_lanes else None
         self._cursors = cursors
@@ -120,8 +125,8 @@ class Turns:
         ready, allowance = self._ready, self._allowance
         position, misses = self.last - 1 if self.used else self.last, 0
         while True:
-            # Any number of tenants may have only barred lanes. They are tried one by one only for as long as that is
-            # cheaper than asking each of the other kinds for its next tenant.
+            # Any number of tenants may have only barred lanes. The loop tries tenants one by one at first. Once it has
+            # missed as often as there are unbarred kinds, it is cheaper to look up each such kind's next tenant.
             skips = self._barred and misses >= min(len(ready.kinds) - len(self._barred), ready.open_tenants.size)
             tenant = None
             if ready.open_tenants.size:
@@ -161,7 +166,8 @@ class Turns:
                 break
             position, lane = lane, queue.open_lanes.after(lane)
             if (kind := ready.kinds[lane >> KEY_BITS]) in self._barred:
-                # Jumps over all barred kinds in a row. Between two wraps of the ring, every lane has been tried.
+                # Lanes are sorted by kind, so this jumps to the next kind that is not barred. Once the search has
+                # wrapped around twice, it has tried every lane.
                 kinds = self._candidates
                 index = bisect_right(kinds, lane >> KEY_BITS)
                 wraps += (lane <= position) + (index == len(kinds))
@@ -208,7 +214,8 @@ def take_by_priority(
             asked = min(left, _HIGHEST_IN_A_ROW - lead)
         else:
             asked = left - (lead + left) // LOWER_PRIORITY_EVERY
-        # A priority that runs out stays the highest until all lower ones have had their share.
+        # The highest priority is dropped only when it yields nothing. If it merely yields less than asked, the lower
+        # priorities first get their share for the executions counted in `lead`.
         if got := highest.take(asked):
             left, lead = left - got, lead + got if lower else lead
         else:

@@ -1,4 +1,4 @@
-"""The executions that a lease has chosen, until the ready queue either gives them up or takes them back."""
+"""The executions that a lease has chosen, until `ReadyQueue.take` makes the choice final or `put_back` undoes it."""
 
 from dataclasses import dataclass, field
 

@@ -1,8 +1,9 @@
 """The ready executions of one priority of a queue, by tenant and lane, with an index of those that a lease may take.
 
-A tenant, a kind or a lane is *throttled* once a lease has found the limit of its tenant, handler or concurrency key
-exhausted. Later leases then do not visit it. Invariant: a lease skips only what it could not have taken anyway. So a
-replica that has just started, and has throttled less, grants the same leases.
+A lease that finds a limit exhausted *throttles* what the limit blocks: a tenant for a tenant's limit, a `Kind` of lanes
+for a handler's limit, and a lane for a concurrency key. Later leases then do not visit it. Invariant: a lease skips
+only what it could not have taken anyway. So a replica that has just started, and has throttled less, grants the same
+leases.
 
 No lease should have to throttle a whole backlog. A new lane therefore starts throttled if its concurrency key is
 exhausted, or is shared by many tenants.
@@ -24,7 +25,8 @@ MOST_UNTHROTTLED_AT_ONCE = 8
 # Once this many tenants have a lane with the same concurrency key, those of further tenants start throttled.
 MOST_OPEN_SHARERS = 32
 _CACHED_GROUPS = 1_000
-# Indexes that few leases need are built on demand up to this size. Larger ones are kept up to date.
+# Few leases need `Kind.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond this
+# many tenants or lanes that would take too long, and they are updated at each change instead.
 MOST_ON_DEMAND = 2_048
 
 
@@ -40,8 +42,9 @@ class Kind:
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
-    # Every unthrottled tenant with an open lane of this kind is in one of these two, which may have other tenants too.
-    # New lanes fill the set up to MOST_ON_DEMAND, and `TenantQueues.next_tenant_with` moves it to the ring.
+    # Together these hold every unthrottled tenant with an open lane of this kind, and possibly other tenants. Adding to
+    # a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND members.
+    # `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
 
@@ -66,13 +69,17 @@ class TenantQueue:
         return self.open_lanes.size > 0 and self.open_lanes.after((kind_id << KEY_BITS) - 1) >> KEY_BITS == kind_id
 
 
-# The keys of `throttled_lanes` of all priorities of a ready queue, by the slot of their concurrency key. No set is
-# empty. Concurrency keys are many and have no rate, so they do without the timers of throttles.py.
+# The throttled lanes of a whole ready queue, as (their priority's TenantQueues, lane id), by the slot of their
+# concurrency key. No set is empty. Concurrency keys have no rate limit, so they need none of the timers of
+# throttles.py.
 ByKey = dict[int, set[tuple["TenantQueues", int]]]
 
 
 class TenantQueues:
-    """The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies."""
+    """All tenant queues of one priority of a queue.
+
+    The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies.
+    """
 
     def __init__(
         self,
@@ -85,7 +92,7 @@ class TenantQueues:
         self._leased = leased
         self._new_kind = new_kind
         self._by_key = by_key
-        # The full lanes of the whole ready queue.
+        # The lanes with at least `lanes.FULL` executions. The whole ready queue shares this set.
         self._full = full
         # By id. Both have only members with executions.
         self.tenants: dict[int, TenantQueue] = {}

@@ -1,4 +1,7 @@
-"""Reads the due index of any level, from a view or from the writer. Bounds on due times are inclusive."""
+"""Reads the due index of any level, from a view or from the writer. Bounds on due times are inclusive.
+
+spans.py defines entries, spans, chunks and positions.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +75,8 @@ def oldest_among(found: Records, until_ms: int, limit: int) -> arrays.Ints:
 
 def oldest_chunks(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, limit: int) -> list[bytes]:
     """Returns the chunks that have the entries of `oldest`, and at most one more for each shard, in key order."""
-    # For each shard: the position of its next chunk, the entries in the chunk before, the chunk, and the later ones.
+    # A heap that merges the shards. Each item has the position of a shard's next chunk, the number of entries in the
+    # shard's previous chunk, the next chunk itself, and an iterator over the later ones.
     heads = []
     for shard in shards:
         later = _chunks(reader, shard, start, until_ms)
@@ -82,7 +86,8 @@ def oldest_chunks(reader: Reads, shards: Iterable[int], start: bytes, until_ms: 
     found = []
     while heads:
         _, passed, chunk, later = heapq.heappop(heads)
-        # A chunk counts towards the limit only now, when all its entries are known to precede every unread one.
+        # The shard's previous chunk counts towards the limit only now, when all its entries are known to precede every
+        # unread entry of any shard.
         if (limit := limit - passed) <= 0:
             break
         found.append(chunk)

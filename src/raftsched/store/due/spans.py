@@ -26,10 +26,11 @@ SPAN = np.dtype(
 )
 SPAN_BYTES = SPAN.itemsize
 _SPAN = struct.Struct(">HQQQcB")
-# Four full chunks fit one page. A change to one entry rewrites its chunk, and so dirties no more than a small row does.
+# Four full chunks fit into one LMDB page. Changing one entry rewrites its whole chunk, but LMDB copies a whole page for
+# any change anyway.
 CHUNK_SPANS = 32
 ONE_ENTRY = b"\x01"
-# The kinds and the sizes of all spans in a chunk.
+# Slices of a chunk's bytes that give the kind of each span, and the number of entries in each span.
 KINDS, SIZES = slice(keys.DUE_BYTES, None, SPAN_BYTES), slice(keys.DUE_BYTES + 1, None, SPAN_BYTES)
 # An entry's *position* is its key without the shard. Entries of different shards fire in the order of their positions.
 POSITION = slice(keys.DUE_SHARD.stop, keys.DUE_BYTES)

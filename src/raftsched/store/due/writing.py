@@ -1,4 +1,7 @@
-"""Changes the due index. Every change reads the chunks concerned as one array, edits it, and writes them back."""
+"""Changes the due index. Every change reads the chunks concerned as one array, edits it, and writes them back.
+
+spans.py defines entries, spans and chunks.
+"""
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Sequence
@@ -161,8 +164,9 @@ class DueIndex:
     def _rewrite(self, chunks: dict[bytes, bytes], content: Packed) -> None:
         """Replaces the spans of `chunks` with `content`. Each span goes to the last chunk whose key is not above it.
 
-        A chunk that grows too large is split evenly. Chunks are never joined: small ones share pages anyway, and the
-        sweep after a rewind relies on no entry moving to a row with a lower key.
+        A chunk that grows too large is split evenly. Chunks are never joined: small ones share pages anyway. Also,
+        after the clock is set back, a scan goes through the index in key order over several commands, and would miss an
+        entry that moved to a row with a lower key.
         """
         packed = content.tobytes()
         starts = (content.searchsorted(np.array(list(chunks), PACKED)) * SPAN_BYTES).tolist()

@@ -70,7 +70,7 @@ class AttemptRow:
 
     @property
     def is_interrupted(self) -> bool:
-        """Whether a stopping worker released the attempt in order, which is no failure."""
+        """Whether a worker handed the attempt back during a graceful shutdown, which does not count as a failure."""
         return self.outcome == execution_pb2.ATTEMPT_OUTCOME_SNOOZED and self.error_class == SHUTDOWN_CLASS
 
     def pack(self) -> bytes:

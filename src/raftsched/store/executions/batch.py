@@ -14,7 +14,8 @@ RECORD = np.dtype(
         ("job", ">i8"),
         ("previous", ">i8"),
         ("scheduled_for_ms", ">i8"),
-        # The cause with its flags in the high byte, and the payload's size in the others.
+        # The high byte is rows.EXECUTION_CAUSE: why the execution was created, and its flags. The other bytes are the
+        # payload's size.
         ("cause_and_payload", ">u4"),
         ("profile", ">u4"),
         ("fired_ms", ">i8"),
@@ -48,7 +49,8 @@ class ExecutionBatch:
         self.ids = ids
         # Parallel to `ids`, and contiguous in memory.
         self.records = records
-        # By id: the rest of the row, for those executions of this batch that have one. It has the latest error.
+        # By id: the *tail*, which is the part of the row after the record and holds the latest error. Executions
+        # without a tail are absent.
         self.tails = tails
 
     @classmethod

@@ -5,8 +5,9 @@
 * The header is `_HEADER`, and the ids take 8 bytes each.
 * The executions of one command agree in most bytes of their records. The *template* is the first record. A bitmap in
   the header says which of its bytes vary, and only those are stored for each execution: about 15 of 87.
-* The tails are the ids of the executions that have one, then the numbers of each (rows.EXECUTION_EXTRA), and then their
-  errors, compressed by similar_texts.py.
+* A *record* is the fixed-size part of an execution's row, and a *tail* is the optional rest, which an unsuccessful
+  attempt leaves. The block stores the ids of the executions with a tail, then each tail's numeric fields
+  (rows.EXECUTION_EXTRA), and then their errors, compressed by similar_texts.py.
 * The results, if there are any, are the offset u32 at which each ends, and then the results.
 
 A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handler returned, or b"" if there is none.
@@ -44,7 +45,7 @@ def split(batch: ExecutionBatch, results: Sequence[bytes]) -> Iterator[tuple[Exe
     if len(batch) <= MOST_EXECUTIONS and size_bytes <= ENOUGH_BYTES:
         yield batch, results
         return
-    # Each part is a run of executions with the same label.
+    # Each execution gets a label, which increases wherever a bound on the count or the size starts a new block.
     labels = arrays.id_range(0, len(batch)) // MOST_EXECUTIONS
     if size_bytes > ENOUGH_BYTES:
         sizes = arrays.ints([len(batch.tails.get(execution, b"")) for execution in batch.ids.tolist()])
@@ -79,7 +80,8 @@ def _pack_tails(tails: Mapping[int, bytes]) -> tuple[bytes, bytes]:
 def _layout(bitmap: bytes) -> tuple[list[int], bytes]:
     """Returns the offsets of the varying bytes, and the origin of each byte of a record.
 
-    An origin is an offset into the template followed by the execution's varying bytes.
+    A record is rebuilt from the concatenation of the template and the execution's varying bytes. A byte's *origin* is
+    its offset in that concatenation.
     """
     bits, following = int.from_bytes(bitmap, "little"), count(_WIDTH)
     origins = bytes(next(following) if bits >> at & 1 else at for at in range(_WIDTH))

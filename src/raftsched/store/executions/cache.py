@@ -1,4 +1,7 @@
-"""Keeps the recently written executions in memory, so that a lease need not read a block for each of its executions."""
+"""Keeps the recently written executions in memory, so that a lease need not read a block for each of its executions.
+
+An execution's row is cached in two parts: its fixed-size *record*, and its optional *tail* with the latest error.
+"""
 
 import numpy as np
 
@@ -7,9 +10,9 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 from raftsched.store.id_cache import IdCache
 
-# Numbers of slots, which take 95 bytes each: at the start, at most, and after the cache has shrunk.
+# The cache's capacity in executions, which take 95 bytes each: initially, at most, and after it has shrunk.
 FIRST_SLOTS, MOST_SLOTS, KEPT_SLOTS = 1 << 7, 1 << 21, 1 << 16
-# Once tails of this size have been added, all executions with tails are evicted.
+# Once the tails that were added total this many bytes, all executions with tails are evicted.
 MOST_TAIL_BYTES = 32 << 20
 _TAIL_OVERHEAD_BYTES = 120
 _FILTER_MASK = (1 << 18) - 1
@@ -27,7 +30,7 @@ class ExecutionCache:
         self._records = IdCache(RECORD, FIRST_SLOTS)
         self._tails: dict[int, bytes] = {}
         self._added_tail_bytes = 0
-        # Set at the low bits of each id in `_tails`, and of some others. It saves most lookups in that dict.
+        # A Bloom filter for the ids in `_tails`, indexed by an id's low bits. It saves most lookups in that dict.
         self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
 
     def fit(self, backlog: int) -> None:
@@ -37,7 +40,8 @@ class ExecutionCache:
         self._grow(backlog)
 
     def _grow(self, executions: int) -> None:
-        # The ids of a backlog have gaps, so there are at least two slots for each.
+        # A backlog's ids are not consecutive, so the cache gets at least two slots for each execution to limit
+        # collisions.
         if (size := min(2 << executions.bit_length(), MOST_SLOTS)) > self._records.size:
             self._records.resize(size)
 

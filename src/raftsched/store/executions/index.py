@@ -123,7 +123,8 @@ class IndexBuffer:
         sections = ids[starts] >> SECTION_BITS
         earliest_ms, latest_ms = np.minimum.reduceat(times_ms, starts), np.maximum.reduceat(times_ms, starts)
         spans_ms = dict(zip(sections.tolist(), zip(earliest_ms.tolist(), latest_ms.tolist(), strict=True), strict=True))
-        # An execution's last change is just before the next execution's first, or at the end, which is position -1.
+        # The changes are sorted by execution, so each execution's last change precedes the next one's first. For the
+        # first execution this gives the index -1, which selects the last change of the last execution.
         last = arrays.run_starts(ids) - 1
         with self._writer.uncounted():
             write_sections(self._writer, _bitmaps(sections, ids[last], kinds[order[last]]), spans_ms)
@@ -215,7 +216,7 @@ def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: M
         writer.delete_many(table, emptied)
 
 
-# Each commit may touch every section of a backlog.
+# The cache is this large because each commit may touch every section of a backlog.
 @lru_cache(maxsize=4_096)
 def _kind_keys(section: int) -> tuple[bytes, ...]:
     return tuple(_KEY.pack(kind, section) for kind in KINDS)

@@ -6,7 +6,7 @@
 
 Fair scheduling leases from all over a backlog, so changing the pages at once would dirty one for nearly every
 execution. A changed pointer is therefore appended to the *log*, which overrides the pages. A *checkpoint* moves the log
-into the pages, once that rewrites only one page for every ENTRIES_PER_PAGE entries.
+into the pages. It is due once the log averages ENTRIES_PER_PAGE entries for each page that would be rewritten.
 
 Invariant: an execution exists exactly if it has a pointer in its page. Creating and deleting, which go in order of id,
 bypass the log.
@@ -29,7 +29,8 @@ PAGE_IDS = 500
 ENTRIES_PER_PAGE = 32
 # A checkpoint waits for at least this many entries, which share its fixed cost.
 FEWEST_ENTRIES = 512
-# A log that touches this many pages is not left to grow. That bounds the time of a checkpoint, and of reading the log.
+# A log that touches this many pages gets a checkpoint even with few entries per page. That bounds the time of a
+# checkpoint, and of reading the log.
 MOST_PAGES = 4_096
 
 # Little-endian, so that common processors need not convert the pages.
@@ -39,7 +40,8 @@ _PAGE_BYTES = PAGE_IDS * _NUMBER.itemsize
 _MOST_PAIRS = PAGE_IDS // 4
 # Entries join the log's last row until it has this size, so that readers fetch few rows.
 _LOG_ROW_BYTES = 1_000
-# Bounds the temporary memory of a read. A start reads the pointers of a whole backlog, which may have a page each.
+# Bounds the temporary memory of a read. A starting node reads the pointers of a whole backlog, and each pointer may be
+# in a different page.
 _PAGES_AT_ONCE = 256
 
 
@@ -117,7 +119,7 @@ class PointerReader:
 class Pointers(PointerReader):
     """Changes the pointers, on the core thread.
 
-    Whatever drops pointers returns them, so that the caller can free their blocks.
+    `delete` and `checkpoint` return the pointers that they drop, so that the caller can free their blocks.
     """
 
     def __init__(self, writer: Writer) -> None:
@@ -167,7 +169,8 @@ class Pointers(PointerReader):
 
     def _exchange(self, ids: Ints, pointers: Ints) -> Ints:
         """Writes the pointers of ascending ids into their pages, and returns the former ones."""
-        # The digest covers the change instead of the pages, which may be a hundred times as large.
+        # The state's digest, by which replicas are compared, hashes the changed pointers instead of the written pages,
+        # which may be a hundred times as large.
         self._writer.note(self._table, _pack_pairs(ids, pointers))
         former = np.empty_like(pointers)
         pages, offsets = np.divmod(ids, PAGE_IDS)

@@ -125,7 +125,7 @@ def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
 
 
 def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[bytes, int]:
-    """Returns the packed executions that are not `gone`, or b"" if none is left, and the number of the others."""
+    """Removes the executions in `gone`. Returns the rest, packed (b"" if none is left), and the number removed."""
     if key[_PAIR_BYTES:] == _AS_BLOCK:
         block = blocks.Block(packed)
         kept = [at for at, execution in enumerate(block.ids.tolist()) if execution not in gone]

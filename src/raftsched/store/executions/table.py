@@ -109,7 +109,8 @@ class ExecutionReader:
         value = self._reads.get(self._reads.tables.execution_blocks, keys.pack_id(number))
         if value is None:
             raise StoreCorrupt(f"block {number} of the executions is missing")
-        # Consecutive reads often need the same block. It is compared, because the writer may have changed it.
+        # Consecutive reads often need the same block, so the latest one is cached. The cache compares the bytes and not
+        # the block's number, because the writer may have rewritten the block.
         latest: Block | None = self._reads.shared.get(Block)
         if latest is None or latest.value != value:
             latest = self._reads.shared[Block] = Block(value)

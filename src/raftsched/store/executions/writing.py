@@ -6,8 +6,9 @@ A block has a row there only while it holds *garbage*: records of executions tha
 The block is deleted with its last reference. If some executions stay, `compact` rewrites it without the garbage, so
 that they keep neither the results nor the space of the others.
 
-A record that an entry of the pointer log has replaced stays referenced until the checkpoint. Invariant: no entry of
-that log points to a block with garbage, because such a block is newer than the last checkpoint.
+A changed pointer first goes into a log, which a checkpoint later merges into the pointer pages (pointers.py). The
+execution's old record becomes garbage only at that checkpoint. Invariant: no entry of the log points to a block with
+garbage, because the blocks that the log points to were all written after the last checkpoint.
 """
 
 from collections.abc import Iterator, Sequence
@@ -45,8 +46,8 @@ class Executions(ExecutionReader):
 
     Rules that decide about one execution at a time use `add` and `put`, which only stage the row. `flush` then writes
     the staged rows as one batch. It runs after each command, and before whatever else must see them in the store.
-    Flushing determines the blocks, so code that runs on only one replica may call `get`, `get_many`, `find` and `read`,
-    which do not flush, and nothing else.
+    The moment of a flush decides which executions share a block, and must be the same on all replicas. So code that
+    runs on only one replica may call `get`, `get_many`, `find` and `read`, which do not flush, and nothing else.
     """
 
     earlier_type = GroupWriter

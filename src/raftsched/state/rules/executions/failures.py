@@ -115,8 +115,8 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     """Schedules a leased or running execution to run again after `retry_after_ms`.
 
     The caller has removed the execution from its lease block. A snooze does not count as a failed attempt. But once an
-    attempt has failed, `max_elapsed` applies, and a snooze past that limit makes the execution a dead letter,
-    unless it only interrupts the attempt.
+    attempt has failed, `max_elapsed` applies, and a snooze past that limit makes the execution a dead letter. The
+    exception is the snooze by which a stopping worker hands back an attempt that it could not finish.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         end_as_cancelled(context, execution_key, execution_row, failure)

@@ -52,7 +52,10 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
 
 
 def _count_pairs(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
-    """Yields (traits, value, number of executions) for each distinct pair. The values are times or durations."""
+    """Yields (traits, value, number of executions) for each distinct pair. The values are times or durations.
+
+    *Traits* are the job settings that many executions share, such as the queue (state/memory/profile_columns.py).
+    """
     distinct, numbers = list(columns.counts), itertools.count()
     # Times have 48 bits, and a command has fewer than 2 ** 15 executions, so this cannot overflow.
     pairs = values * len(distinct) + columns.each(lambda _: next(numbers)) if len(distinct) > 1 else values

@@ -19,8 +19,8 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
-# The most upstream outcomes that one successor inherits from the old job's instances. The same bound applies to the
-# executions, and separately to the skips, that it receives from replaced upstreams' successors.
+# The most upstream outcomes that one successor inherits from the old job's instances. If upstreams were replaced too,
+# the successor also learns of up to this many executions, and this many skipped ticks, of the new upstream jobs.
 _MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
@@ -38,9 +38,10 @@ def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, 
     """Notifies the successor of the upstream outcomes in the job's unstarted instances.
 
     The same apply may have replaced some upstreams earlier, and their successors may have finished ticks since. The old
-    job has no edges to those, so the successor is notified of these outcomes too. `newest_job` identifies such
-    upstreams: it is the highest job key that existed when the apply suppressed this job, so every job that the apply
-    has created has a higher key. It is empty if the job was not suppressed.
+    job has no edges to those, so the successor is notified of these outcomes too. The new upstreams are those with a
+    key above `newest_job`, the highest job key from before the apply's first change. The apply recorded that key when
+    it *suppressed* this job, that is, kept skipped or failed upstreams from starting it. `newest_job` is empty if the
+    job was not suppressed.
 
     If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
     may already have finished those ticks, so the successor would wait forever.

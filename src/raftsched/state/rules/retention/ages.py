@@ -1,4 +1,4 @@
-"""Says from when the age of history counts, and how long it is kept. All levels share these rules."""
+"""Computes when executions and skipped ticks reach their retention age. All levels share these rules."""
 
 from dataclasses import dataclass
 
@@ -34,7 +34,8 @@ def defaults_of(command: command_pb2.Reclaim) -> Defaults:
 def corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
     """Caps the time of an execution from before a clock rewind at the time that the clock was set back to.
 
-    Otherwise a timestamp in the future would stop the scan, and block the removal of all later executions.
+    Otherwise a timestamp in the future would stop Reclaim's cursor over execution ids, and block the removal of all
+    later executions.
     """
     rewind = context.rewind
     return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
@@ -62,7 +63,10 @@ def is_closed(job_row: bytes) -> bool:
 
 
 def skips_since_ms(context: ApplyContext, defaults: Defaults, job_row: bytes, cutoff: int) -> int:
-    """Returns the time before which the job's skipped ticks have expired. `cutoff` is that of its `max_executions`."""
+    """Returns the time before which the job's skipped ticks have expired.
+
+    `cutoff` is the id of the oldest execution that `max_executions` keeps. Ticks before that execution expire too.
+    """
     profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
     age_ms = profile.retention_age_ms or defaults.age_ms
     since_ms = context.now_ms - age_ms + 1 if age_ms else 0
@@ -74,6 +78,6 @@ def skips_since_ms(context: ApplyContext, defaults: Defaults, job_row: bytes, cu
 
 
 def is_scheduled_upstream(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether UPSTREAM_SKIPS_KEPT_MS applies to the job."""
+    """Whether the job has a recurring schedule and downstreams, so that UPSTREAM_SKIPS_KEPT_MS applies to it."""
     has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
     return has_downstreams and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE

@@ -1,14 +1,18 @@
-"""Paces the background work of the execution store (store/executions/writing.py), which Tick commands carry out."""
+"""Paces the compaction of the execution store, whose steps run in Tick, the leader's timer command.
+
+A step rewrites blocks without their outdated records (store/executions/writing.py). It may also make a checkpoint,
+which merges the log of changed pointers into the pointer pages (store/executions/pointers.py).
+"""
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 
 # A key in `meta`: the time of the latest step, u64.
 META_COMPACTED = b"compacted"
-# A step examines about STEP_RECORDS records. That is faster than retention removes them at 10,000 executions a second,
-# and slow enough that most blocks are freed whole before their turn comes.
+# Every STEP_MS, a step examines about STEP_RECORDS records. That keeps up with retention at 10,000 executions a second.
+# It is also slow enough that most blocks lose all their records, and are deleted, before a step would rewrite them.
 STEP_MS, STEP_RECORDS = 250, 5_000
-# A long pointer log gets a checkpoint this often, so that it does not stay long after its backlog is gone.
+# A long pointer log slows reads down. It gets a checkpoint this often, even if too few writes arrive to trigger one.
 CHECKPOINT_MS = 10_000
 
 

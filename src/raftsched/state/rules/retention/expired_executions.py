@@ -1,8 +1,10 @@
 """Examines executions for Reclaim: removes those that can go, and puts the others back into the expiry index.
 
 A job's executions form a linked list from newest to oldest. A search for unfinished executions follows that list up to
-the first missing one, so an execution may go only if all older ones are terminal. That is decided by induction: its
-predecessor is gone, or is flagged as STEPPED_OVER. Otherwise the execution waits for its predecessor.
+the first missing one, so an execution may go only if all older ones are terminal. It is enough to look at the
+*predecessor*, the job's next older execution. The predecessor must be gone, or be flagged as STEPPED_OVER: it has
+passed this test itself, but is still needed, for example as a dead letter. Otherwise the execution waits for its
+predecessor.
 """
 
 from collections import defaultdict
@@ -25,7 +27,7 @@ from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check, Timi
 
 
 def examine(context: ApplyContext, defaults: Defaults, found: Iterable[tuple[bytes, bytes]], limit: int) -> int:
-    """Examines these executions, and up to `limit` that waited for them. Returns the number removed."""
+    """Examines these executions, and up to `limit` more whose removal they blocked. Returns the number removed."""
     execution_rows = dict(found)
     return _Examination(context, defaults, execution_rows, limit).run() if execution_rows else 0
 
@@ -36,11 +38,13 @@ class _Examination:
     ) -> None:
         self._context, self._defaults, self._limit = context, defaults, len(execution_rows) + limit
         self._rows = execution_rows
-        # The keys in `_rows` that have yet to be examined, as a heap: Gaps needs ascending ids.
+        # The keys in `_rows` that have yet to be examined. They form a heap because `Gaps`, which links a job's history
+        # across removed executions, must get the ids in ascending order.
         self._heap = sorted(execution_rows)
         job_keys = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows.values()])
         self._jobs = dict(job_table.get_many(context.writer, job_keys))
-        # The jobs that had rows of these kinds before this examination. All other jobs are spared the lookups.
+        # The jobs that had OLDER waiters, and those that had STEPPED_OVER flags, before this examination. Only for
+        # these jobs does removing an execution have to clean up such rows.
         jobs = [*map(keys.unpack_id, job_keys)]
         self._with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, jobs)
         self._with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, jobs)
@@ -88,7 +92,7 @@ class _Examination:
             self._take_waiters(job, execution)
 
     def _awaits_expiry(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
-        """Whether the execution is within its job's current retention. If so, it gets a check at its age."""
+        """Whether the execution is within its job's current retention. If so, adds a check for when it expires."""
         context, execution = self._context, keys.unpack_id(execution_key)
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
         since_ms = end_ms(context, execution_key, execution_row)
@@ -107,7 +111,11 @@ class _Examination:
         return context.writer.get(context.tables.expiry, _flag(job, keys.unpack_id(previous))) is None
 
     def _awaits_release(self, job: int, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
-        """Whether something still needs this expired execution. If so, it waits for that need to end."""
+        """Whether this expired execution is still needed. If so, adds a waiter or a later check for it.
+
+        It is needed if it is an unresolved dead letter, if a downstream may read its result, or if its job would be
+        removed with it while older executions remain.
+        """
         context, execution = self._context, keys.unpack_id(execution_key)
         if not is_finished(execution_row):
             self._await_own_run(job, execution, execution_row)
@@ -139,7 +147,10 @@ class _Examination:
         self._later[timing, time_ms // SECOND_MS].append((time_ms, execution))
 
     def _take_waiters(self, job: int, execution: int) -> None:
-        """Adds the newer executions that wait for this one: its successor, and possibly the job's newest."""
+        """Adds the executions whose removal this one has blocked to the current examination.
+
+        Those are the job's next newer execution, and its newest one if the job is to be removed with that.
+        """
         writer, table = self._context.writer, self._context.tables.expiry
         for key, _ in list(with_prefix(writer, table, waiters_of(Awaited.OLDER, job, execution))):
             writer.delete(table, key)

@@ -3,8 +3,8 @@
 A job is *dead* if it has no execution and can never get one: it is cancelled, or it is UPSTREAM_FAILED and the
 upstreams whose replay could revive it are gone. Other jobs go with their last execution (expired_executions.py).
 
-An UPSTREAM_FAILED job stays while the next deployment would create it again. The new job might even run, because the
-failures of its upstreams may be forgotten.
+An UPSTREAM_FAILED job is also kept if removing it would make the next `apply` create it again. That new job might even
+run, because retention may have removed the failures of its upstreams by then.
 """
 
 from itertools import islice
@@ -32,7 +32,7 @@ from raftsched.store.records.expiry_rows import Check, Timing
 
 
 class JobExaminer:
-    """Examines the jobs of one Reclaim. Work on one job beyond `limit` rows continues through a new check."""
+    """Examines the jobs of one Reclaim. If a job needs more than `limit` rows, a later Reclaim continues with it."""
 
     def __init__(self, context: ApplyContext, defaults: Defaults, limit: int) -> None:
         self._context, self._defaults, self._limit = context, defaults, limit
@@ -43,12 +43,13 @@ class JobExaminer:
         self._cost = 0
 
     def examine(self, job: int) -> int:
-        """Returns the cost, in rows."""
+        """Applies retention to one job, and notes it for `finish` if it is dead. Returns the cost, in rows."""
         job_key, self._cost = keys.pack_id(job), 1
         job_row = job_table.get(self._context.writer, job_key)
         if job_row is not None:
             self._count(job_key, job_row)
-        # This may drop a check that the job itself needs too, so it comes before `_has_died`, which adds it again.
+        # The job and its oldest skipped range may share one check in the expiry index. `_trim_skipped` may delete that
+        # check, so it must run before `_has_died`, which adds the check again if the job needs it.
         self._trim_skipped(job_key, job_row)
         if job_row is not None and self._has_died(job_key, job_row):
             self._dead[job_key] = job_row
@@ -67,7 +68,7 @@ class JobExaminer:
         return profile.retention_executions or self._defaults.executions
 
     def _count(self, job_key: bytes, job_row: bytes) -> None:
-        """Advances the cutoff of `max_executions`, and adds a check for the executions that it has passed."""
+        """Updates which executions `max_executions` keeps, and adds a check for those that it no longer keeps."""
         context, job = self._context, keys.unpack_id(job_key)
         keep, newest = self._keep(job_row), rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
         if not keep or not newest:
@@ -76,7 +77,8 @@ class JobExaminer:
         finder = CutoffFinder(context, self._limit)
         cutoff = finder.of(job_key, newest, keep)
         self._cost += self._limit - finder.steps
-        # A count that takes several commands does not see the executions that were added meanwhile.
+        # An incomplete count must continue. A count that took several commands needs another check too, because it did
+        # not see the executions that were added meanwhile.
         if was_counting or is_counting(context, job_key):
             expiry.check_now(context, Check.JOBS, [job])
         if cutoff > before:
@@ -141,7 +143,7 @@ class JobExaminer:
         )
 
     def _may_revive(self, job_key: bytes) -> bool:
-        """Whether an UPSTREAM_FAILED job may still run. The removal of any of its upstreams has it checked again."""
+        """Whether an UPSTREAM_FAILED job may still run. It is checked again whenever an upstream is removed."""
         context = self._context
         writer, tables = context.writer, context.tables
         wait = Wait.unpack(writer.get_all(tables.waits, [job_key])[0])
@@ -151,7 +153,7 @@ class JobExaminer:
         final, may_change = Instance(), False
         for upstream in id_columns.split_ids(wait.upstreams):
             if upstream in recurring:
-                # The edge is deleted after the upstream, and after all its notifications.
+                # The dependency edge exists until the upstream is deleted and all its outcomes have reached this job.
                 may_change |= writer.get(tables.edges, keys.edge(upstream, job_key)) is not None
                 continue
             value = writer.get(tables.waits, job_key + keys.NO_INSTANCE + upstream)

@@ -1,8 +1,8 @@
 """Puts everything that is stored into the expiry index, in bounded steps of Reclaim.
 
 That is needed when the cluster reaches level 4, when the clock is set back, and when the default `max_executions`
-changes. The scan reads jobs, skipped ranges and sessions. It leaves executions under the default age to their cursor,
-which starts again.
+changes. The scan reads jobs, skipped ranges and sessions. Executions with the default retention age need no index rows:
+Reclaim finds them with its cursor over execution ids, which is reset to the beginning.
 """
 
 from collections.abc import Callable
@@ -73,7 +73,8 @@ def _index_table(context: ApplyContext, table: lmdb._Database, kind: Check, star
     return found
 
 
-# Each returns the ids that it has read. Jobs come last, because a busy cluster keeps adding them.
+# The phases of the scan. Each function returns the ids that it has read. Jobs come last, because a busy cluster keeps
+# adding them.
 _PHASES: tuple[Callable[[ApplyContext, bytes, int], list[int]], ...] = (
     lambda context, start, limit: _index_table(context, context.tables.sessions, Check.SESSIONS, start, limit),
     lambda context, start, limit: _index_table(context, context.tables.skipped, Check.JOBS, start, limit),

@@ -89,7 +89,7 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
 
 
 def cancel_older(context: ApplyContext, job_key: bytes) -> None:
-    """Has later commands cancel the executions that were too old for the cancel's search; see cancelled_backlog.py."""
+    """Leaves the executions that the cancel's bounded search did not reach to later commands (cancelled_backlog.py)."""
     cancel_when_leased(context, job_key)
     if context.level >= levels.LEVEL_4:
         set_timer(context, keys.unpack_id(job_key))
