@@ -259,6 +259,10 @@ class SimClient(ChangeCalls):
         except JobNotFound:
             self._check_removed(records)
             return
+        except NodeTooOld:
+            if records[-1].rule != ANY_FAILED:
+                raise
+            return
         except InvalidField as error:
             raise Violation(
                 f"request {records[0].request_id} was confirmed, but its repeat is invalid: {error}"

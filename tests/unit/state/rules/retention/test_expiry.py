@@ -51,7 +51,11 @@ class Trial:
             node.create(due_ms=node.now_ms, every_ms=rng.choice((0, MINUTE_MS)), **self.settings())
         elif kind == 1:
             upstreams = [[], [], [1], [0, 2]]
-            self.graph.create(upstreams, rules=random_rules(rng, upstreams), every_ms=rng.choice((0, 0, MINUTE_MS)))
+            self.graph.create(
+                upstreams,
+                rules=random_rules(rng, upstreams, node.machine.level),
+                every_ms=rng.choice((0, 0, MINUTE_MS)),
+            )
         elif kind in (2, 3):
             command = rng.choice((command_pb2.CancelJob, command_pb2.DeleteJob, command_pb2.TriggerJob))
             node.do(command(job=rng.choice(jobs)))
