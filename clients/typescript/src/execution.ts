@@ -35,7 +35,7 @@ export interface Key {
 }
 
 export interface SpawnOptions {
-  /** Tells the spawns of one handler apart, so each needs its own. Default: "". */
+  /** Distinguishes the spawns of one handler, so each needs its own. Default: "". */
   key?: string;
 }
 
