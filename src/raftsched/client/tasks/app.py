@@ -59,8 +59,9 @@ class TaskApp(Origin):
         self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
         # The queue of tasks that do not name one.
         self._task_queue = "default"
-        # A framework sets these three. The first is the name that it has derived for an application that has none.
-        # Unrelated projects may get the same name, so that name alone never causes a schedule to be removed.
+        # A framework integration, such as the Django app, sets the next three attributes. The first is the name that it
+        # has derived for an application without an explicit name. Unrelated projects may get the same name, so that
+        # name alone never causes a schedule to be removed.
         self._derived_application = ""
         # The application's packages, including those without tasks.
         self._packages: tuple[str, ...] = ()

@@ -43,7 +43,7 @@ MAX_PAYLOAD_BYTES = 256 * 1024
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
 _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}
-# The class is named, and not imported, because its steps use this module.
+# Context is recognized by its name. Importing it would make a cycle, because `Context.step` uses this module.
 _CONTEXT = "raftsched.client.context.Context"
 _UNKNOWN = "there is no such parameter or field"
 
@@ -67,7 +67,8 @@ class Codec:
             parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))
             for parameter in self._signature.parameters.values()
         }
-        # Whether a parameter's type contains a class with fields, which Pydantic lets drop unknown keys.
+        # Whether a parameter's type contains a class with fields. Pydantic silently drops the unknown keys of such a
+        # class.
         self._has_fields = False
         for field, (annotation, is_required) in fields.items():
             if isinstance(annotation, type) and f"{annotation.__module__}.{annotation.__name__}" == _CONTEXT:
@@ -83,7 +84,10 @@ class Codec:
 
     @delays_forks
     def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> TaskPayload:
-        """Returns the payload. Raises InvalidField for arguments that fail strict validation or would not arrive."""
+        """Returns the payload.
+
+        Raises InvalidField for arguments that fail strict validation, or would not decode to equal values.
+        """
         try:
             given = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:

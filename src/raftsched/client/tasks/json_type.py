@@ -1,7 +1,7 @@
 """Encodes values of one type as JSON, so that each either decodes to an equal value or is refused.
 
 The check does not depend on the type. It decodes the JSON as the receiver will, and compares the copy with the value.
-Three differences are accepted with a warning, because the annotation asks for them:
+Three differences are accepted with a warning, because they follow from the annotation:
 
 * Where the annotation allows any value, a value arrives as plain JSON: a date as a string, and a tuple as a list.
 * Where the annotation allows any sequence, a tuple or a deque arrives as a list.
@@ -141,8 +141,8 @@ class JsonType:
         encoded = self._dump(checked, by_alias=by_alias)
         if self._has_iterators:
             checked = given
-        # Validators may change a value on purpose. But Pydantic itself drops the unknown keys of a TypedDict, and
-        # rounds a number that is given for a float.
+        # Validators may change a value on purpose, so only a loss of information is refused here: Pydantic itself drops
+        # the unknown keys of a TypedDict, and rounds a number that is given for a float.
         if (loss := next(filter(_is_loss, self._differences(given, checked)), None)) is not None:
             raise ValueChanged(_describe(loss), loss.path)
         # Pydantic does not validate the fields of a value that is already an instance of a model. Decoding does.

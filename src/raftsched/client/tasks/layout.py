@@ -73,8 +73,9 @@ class Layout:
     def _choices(self, node: _Node, tree: Any = None, owner: Any = None) -> Iterator[_Node]:
         """Yields the nodes that may read a value, without the nodes that only wrap others.
 
-        With the value's JSON as `tree`, a tag selects the member of a union, and a custom validator ends the search.
-        `owner` is the class that the node belongs to; each yielded node has it as "owner".
+        If `tree`, the value's parsed JSON, is given, its discriminator field selects the member of a tagged union, and
+        `_CUSTOM` is yielded in place of a node with a custom validator. `owner` is the class that the node belongs to;
+        each yielded node has it as "owner".
         """
         kind, owner = node["type"], node.get("cls", owner)
         wrapped = next((node[key] for key in _WRAPPED if isinstance(node.get(key), dict)), None)
@@ -161,7 +162,7 @@ def _alias_paths(field: _Node) -> list[list[Any]]:
 
 
 def _is_closed(node: _Node, key: object) -> bool:
-    """Whether the node's class would drop this key, which it does not read, without having asked for that."""
+    """Whether the node's class silently drops this unknown key only because it has no `extra` setting of its own."""
     # A dataclass writes a field with `init=False`, and computes it again instead of reading it.
     is_computed = key in getattr(node.get("owner"), "__dataclass_fields__", ())
     return node["type"] in _OBJECT_KINDS and _extra_setting(node) is None and not is_computed

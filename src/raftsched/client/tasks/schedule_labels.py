@@ -17,14 +17,15 @@ DEFINITIONS = f"{PREFIX}definitions"
 TASKS = f"{PREFIX}tasks"
 # A Vote, a space, and a random text that distinguishes it from earlier votes.
 VOTE = f"{PREFIX}vote"
-# Present only on a job that was created to carry a pause over, until it gets its real schedule. The value is the note.
+# Present only on the placeholder job that restores the pause of a removed schedule, until that job gets its real
+# schedule. The value is the pause's note.
 PAUSE = f"{PREFIX}pause"
 
 # The nodes' limits for labels.
 _LABELS_MAX_COUNT = 32
 VALUE_MAX_LENGTH = 200
 _DIGEST_LENGTH = 8
-# So many digests fit into one label.
+# This many digests fit into one label.
 _MAX_DEFINITIONS = 20
 _MAX_TASKS = 15
 
@@ -66,7 +67,8 @@ def definitions_of(job: Job | None) -> list[str]:
 def new_labels(spec: JobSpec, stored: Job | None, application: str, tasks: Collection[str]) -> Mapping[str, str]:
     """Returns the labels with which an application registers `spec` in place of `stored`.
 
-    The task's own labels come first, and then the room for a vote. The labels that do not fit after those are left out.
+    A job's labels are limited in number. The task's own labels take precedence, and one label is reserved for a vote.
+    This module's other labels are left out if they do not fit.
     """
     definitions = [*dict.fromkeys([definition(spec), *definitions_of(stored)])][:_MAX_DEFINITIONS]
     # The smallest digests are a sample that changes little when tasks are added or deleted.
@@ -87,8 +89,8 @@ def task_digests(names: Iterable[str]) -> set[str]:
 def shares_task(job: Job, tasks: Collection[str], application: str) -> bool:
     """Whether the code that registered the job had one of the tasks with these digests.
 
-    A task may have moved within its package only if the application's name is the same. Two applications in one package
-    often both have a function such as `clean_up`.
+    A task that has moved to another module of its package matches only if the application's name is the same, because
+    two applications in one package often both have a function such as `clean_up`.
     """
     length = _DIGEST_LENGTH if job.labels.get(APPLICATION, "") == application else None
     return not {one[:length] for one in tasks}.isdisjoint(one[:length] for one in job.labels.get(TASKS, "").split())

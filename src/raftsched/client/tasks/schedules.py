@@ -4,12 +4,13 @@ Each worker compares its schedules with the cluster's in *rounds*: at its start,
 which nothing differs is one dry run of `Client.apply`, and writes nothing.
 
 * A schedule that the cluster lacks is created at once.
-* A definition that the schedule has never had is applied at once, when its worker starts.
+* A *definition* is one version of a schedule's JobSpec. A starting worker applies its definition at once if the
+  schedule has never had it.
 * Any other change, and every removal, must wait until no running worker has the schedule as it is.
 
 A grant for one namespace cannot list workers, so the workers vote in a label of the job instead (schedule_labels.py).
-One votes CHANGE or REMOVE, and a worker that has the stored definition replaces that vote with KEEP. A vote that has
-stood for several rounds is carried out. Rounds are counted instead of seconds, so that neither a wrong clock nor an
+One worker votes CHANGE or REMOVE, and a worker that has the stored definition replaces that vote with KEEP. A vote that
+has stood for several rounds is carried out. Rounds are counted instead of seconds, so that neither a wrong clock nor an
 outage of the cluster can make a vote succeed. Workers of 0.3.0 apply their schedules when they start, and never vote.
 
 Only `keep_registered` uses asyncio. The other coroutines also run without an event loop.
@@ -48,14 +49,14 @@ from raftsched.v1 import audit_pb2, job_pb2
 logger = logging.getLogger(__name__)
 
 ROUND_S = 4.0
-# A vote is carried out by a worker that has seen it in so many earlier rounds. A removal waits longer, so that a
+# A vote is carried out by a worker that has seen it in this many earlier rounds. A removal waits longer, so that a
 # worker that has the schedule with another definition changes it first.
 ROUNDS_TO_WIN = {Vote.CHANGE: 3, Vote.REMOVE: 4}
 # Two versions may run side by side for days, and each vote is an audit record. The wait before the next vote therefore
-# grows by one round for every so many lost votes, up to a limit.
+# grows by one round for every `_LOSSES_PER_ROUND` lost votes, up to `_MAX_BACKOFF_ROUNDS`.
 _LOSSES_PER_ROUND = 50
 _MAX_BACKOFF_ROUNDS = 15
-# A worker searches for the schedules of its application's earlier names once in so many rounds.
+# A worker searches for the schedules of its application's earlier names once in this many rounds.
 SEARCH_ROUNDS = 75
 
 # The owner of the schedules of all workers without an `application`. A named application uses "tasks.NAME".
@@ -98,7 +99,7 @@ class Registrar:
         self._expected = {name: self._new_labels(name, None) for name in self._specs}
         # By job id: its vote's label, and the number of earlier consecutive rounds that have seen this label.
         self._votes: dict[int, tuple[str, int]] = {}
-        # By job id: the number of KEEP votes that this worker has seen against its own wish.
+        # By job id: the number of KEEP votes that this worker has seen while it wanted to change or remove the job.
         self._lost = Counter[int]()
         # The ids of jobs that the last search has found to be obsolete, and that have not ended yet.
         self._obsolete: set[int] = set()
@@ -117,7 +118,7 @@ class Registrar:
         try:
             return await self._round(client, at_once=False)
         except RaftschedError:
-            # Other workers may have been unable to vote too.
+            # Count each vote's rounds from zero again, because the error may have kept other workers from objecting.
             self._votes.clear()
             raise
 
@@ -160,7 +161,8 @@ class Registrar:
                 continue
             job = await _find(client, plan.id) if plan.id else None
             if job is None or job.state is JobState.CANCELLED:
-                # Retention removes a schedule that has reached its end. That must not start the schedule again.
+                # A running worker does not recreate a finite schedule unless it was cancelled. Its job may be missing
+                # because the schedule has reached its end.
                 is_finite = bool(spec.max_runs) or spec.end is not None
                 if self.rounds and is_finite and not await _was_cancelled(client, name):
                     continue
@@ -180,7 +182,8 @@ class Registrar:
         own, stored = labels.definition(self._specs[job.name]), labels.definitions_of(job)
         if not self.rounds and own not in stored[1:]:
             return True
-        # An equal digest with other settings means that a person has updated the job. That lasts until a worker starts.
+        # If the job has this worker's definition digest but other settings, a person has updated it. No vote is cast
+        # against that update, so it lasts until a worker starts.
         if stored[:1] != [own] and any(not field.startswith(f"labels.{labels.PREFIX}") for field in differing):
             return await self._vote_for(client, job, Vote.CHANGE, votes_before)
         if labels.vote_of(job) in ROUNDS_TO_WIN:
@@ -256,10 +259,10 @@ class Registrar:
             if _OWNER in (self._owner, owner):
                 self._obsolete.add(job.id)
             else:
-                # Two names that users have chosen may be two applications, whatever code they share.
+                # Only warn, because two names that users have chosen may be two applications, whatever code they share.
                 self._obsolete.discard(job.id)
                 self._log_once(logging.WARNING, f"the schedule {job.name} is another application's: {_RENAME_ADVICE}")
-        # A process may have crashed between the two steps of `_remove`.
+        # Prune any job that a crashed process has moved to `_RETIRING` but not pruned; see `_remove`.
         await client.apply([], application=_RETIRING, prune=True)
 
     def _is_found_obsolete(self, job: Job, owner: str) -> bool:
@@ -279,7 +282,8 @@ class Registrar:
         application = job.labels.get(labels.APPLICATION, "")
         in_package = any(f"{labels.package_of(job.name)}.".startswith(f"{one}.") for one in self._packages)
         shares_task = labels.shares_task(job, self._digests, self._application)
-        # Neither sign suffices: two applications may import the same library's tasks, or live in the same package.
+        # Neither a shared task nor a shared package suffices alone: two applications may import the same library's
+        # tasks, or live in the same package.
         if in_package and shares_task and (application or self._application):
             return True
         if in_package or (shares_task and application == self._application):
@@ -321,7 +325,8 @@ async def keep_registered(registrar: Registrar, run_round: Callable[[], Awaitabl
         except Exception as error:
             if isinstance(error, InvalidField) and registrar.is_needed and not registrar.rounds:
                 raise
-            # Without schedules, a round only prunes old ones, which is not expected of a role that may not do so.
+            # A missing permission is logged as an error only if this code has schedules. Otherwise the round would only
+            # have pruned old ones.
             matters = registrar.has_schedules if isinstance(error, PermissionDenied) else registrar.is_needed
             level = logging.ERROR if matters and type(error) is not logged else logging.DEBUG
             trace = None if isinstance(error, RaftschedError) else error
@@ -346,7 +351,7 @@ async def _remove(client: Client, job: Job) -> Ensured:
     try:
         await client.apply([spec], application=_RETIRING, take_over=True)
     except PermissionDenied:
-        # The grant no longer includes the job's queue. Cancelling does not need it.
+        # The grant no longer includes the job's queue. Cancelling is allowed on any queue.
         await client.cancel(job.id)
     await client.apply([], application=_RETIRING, prune=True)
     return Ensured(

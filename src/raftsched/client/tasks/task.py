@@ -96,7 +96,7 @@ class Task(Generic[P, R_co]):
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
         if isinstance(given.get("depends_on"), Iterator):
-            # The check below would exhaust it.
+            # Copy the iterator, because `job_message` below, which validates the settings, would exhaust it.
             given["depends_on"] = tuple(given["depends_on"])
         other = copy.copy(self)
         other._settings = self._settings | given
