@@ -62,8 +62,9 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 def interruptible(*kinds: type[Exception]) -> Iterator[None]:
     """Wraps a system call that blocks inside `run`, and during which the application's signal handlers may run.
 
-    An exception of these kinds is a handler's, and `run` raises it unchanged. The TimeoutError of an alarm would
-    otherwise pass for a node's timeout, and be retried. A handler's own calls do not count as being inside `run`.
+    An exception of one of the `kinds` is taken to come from a signal handler, and `run` raises it unchanged. The
+    TimeoutError of a SIGALRM handler would otherwise be mistaken for a node's timeout, and be retried. A signal
+    handler's own calls do not count as being inside `run`.
     """
     token = _deadline_s.set(None)
     try:

@@ -22,7 +22,7 @@ _JOIN_S = 0.1
 _PAUSE_FACTOR = 8
 _MIN_PAUSE_S = 0.1
 _MAX_PAUSE_S = 2.0
-# A failure of this age says nothing about the cluster any more.
+# The breaker ignores a failure of this age, which says nothing about the cluster any more.
 _MEMORY_S = 30.0
 # The time between two probes that get the whole send timeout. It is random, so that the processes of a web server do
 # not all wait at once.
@@ -36,8 +36,8 @@ class CircuitBreaker:
     About once a minute, a probe gets the whole send timeout, in case the cluster has merely become slow.
 
     The breaker is closed while `_failure` is None. Otherwise it rejects the sends that begin within `_rejects_s`.
-    Threads change the fields without a lock. A race admits one more probe or rejects one more send, and since all
-    states end by time, a fork in the middle of a probe cannot leave the breaker stuck.
+    Threads change the fields without a lock. A race admits one more probe or rejects one more send, and since every
+    period of rejection has a fixed end, a fork in the middle of a probe cannot leave the breaker stuck.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,10 @@ class CircuitBreaker:
 
     @contextlib.contextmanager
     def guard(self, timeout_s: float) -> Iterator[None]:
-        """Limits each call within the block to `timeout_s`, or to a probe. Raises Unavailable instead of entering."""
+        """Limits each call within the block to `timeout_s`, or to a probe's timeout if this send is a probe.
+
+        Raises Unavailable, without running the block, while the breaker rejects sends.
+        """
         began_s = now_s()
         limit = self._admit(began_s, timeout_s)
         try:

@@ -1,4 +1,4 @@
-"""Keeps a busy event loop from failing sends to a healthy cluster, by a burst of sends or by code that blocks it."""
+"""Keeps sends to a healthy cluster from timing out because their event loop is blocked or has too many sends."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -11,7 +11,7 @@ from raftsched.client.transport.lazy import LoopLocal
 
 T = TypeVar("T")
 
-# This many fill one bulk call.
+# The maximum number of concurrent sends on one event loop. That many sends fill one bulk call.
 _SENDS_PER_LOOP = 1_000
 
 

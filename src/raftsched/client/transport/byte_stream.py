@@ -57,7 +57,7 @@ class ByteStream:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     async def connect(self, address: Any, deadline_s: float) -> None:
-        # Repeating the call reports the progress of the first one.
+        # The first `connect_ex` starts to connect, and each further one reports the state of that attempt.
         while (code := self._socket.connect_ex(address)) in (errno.EINPROGRESS, errno.EALREADY, errno.EWOULDBLOCK):
             await self._wait(deadline_s, to_write=True)
         if code not in (0, errno.EISCONN):

@@ -73,8 +73,8 @@ class Framing:
         self._received_bytes = 0
         self._is_going_away = False
         self._decoder = hpack.Decoder(_MAX_HEADER_BYTES)
-        # The header blocks that leave the decoder's table unchanged, as a node's do from its second response on, with
-        # their headers. They are forgotten whenever another block changes the table.
+        # A cache of decoded headers by header block. It has only blocks that leave the HPACK table unchanged, as a
+        # node's blocks do from its second response on. It is cleared whenever another block changes the table.
         self._known_blocks: dict[bytes, dict[bytes, bytes]] = {}
         # The header block that is arriving, and the flags of its HEADERS frame.
         self._block, self._block_flags = b"", 0

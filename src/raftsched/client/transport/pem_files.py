@@ -114,7 +114,8 @@ class PemFiles:
             try:
                 contents[part] = pem.read_file(path)
             except pem.UnusableFile as error:
-                # The path may be a private key that was given in place of its file.
+                # The message is masked, because the path in it may be a private key that was given in place of its
+                # file.
                 raise InvalidField(masking.mask(str(error)), field=part) from None
         return contents
 

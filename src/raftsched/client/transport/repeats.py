@@ -1,8 +1,8 @@
-"""Decides whether a request of tasks, which a node has refused as an idempotency conflict, is a true repeat.
+"""Decides whether a task's send that a node has refused as an idempotency conflict repeats the first request.
 
-It is one if each job calls the same task with equal arguments, and differs otherwise only in settings that come from
-the task. The client reads the first request's jobs and compares the arguments. It then sends the request again, with
-the stored values in place of those that may differ, and the node compares the rest.
+It is a repeat if each job calls the same task with equal arguments, and differs otherwise only in settings that come
+from the task. The client reads the first request's jobs and compares the arguments. It then sends the request again,
+with the stored values in place of those that may differ, and the node compares the rest.
 
 This works with nodes of every release, and every role that may create a job may also read it. A job that retention has
 removed cannot be compared, so its conflict stands.
@@ -42,7 +42,7 @@ async def first_id_of_repeat(
     rules: Sequence[RepeatRules | None],
     conflict: IdempotencyConflict,
 ) -> int | None:
-    """Returns the first job's id if `request` is a repeat, and otherwise None. The other jobs have the following ids.
+    """Returns the first job's id if `request` is a repeat, and otherwise None. The jobs' ids are consecutive.
 
     `rules` has an item for each job, which is None if no task has made the job.
     """
@@ -55,8 +55,8 @@ async def first_id_of_repeat(
         return None
     first_id = int(conflict.metadata["first_job_id"])
     # The caller's grant may not include the queue that the task had before. The request then keeps its new queue, and
-    # the node must name that as the only difference. It names the differences of only one job, so a batch does this
-    # only if it must.
+    # the node must name that as the only difference. The node names the differences of only one job, so a batch first
+    # tries the stored queue, and keeps its new queue only if permission is denied.
     keeps_queue = len(rules) == 1
     try:
         if not keeps_queue:

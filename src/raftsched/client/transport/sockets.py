@@ -100,7 +100,7 @@ class SocketPool(NodePool):
             connection.close()
 
     def _newest_idle(self, address: str, tls: ssl.SSLContext | None) -> Connection | None:
-        """Removes and returns the newest idle connection that fits. It closes the newer ones that do not."""
+        """Removes and returns the newest idle connection with this address and TLS context. Closes all newer ones."""
         self._close_idle(blocking.now_s() - _MAX_IDLE_S)
         with contextlib.suppress(IndexError):
             while True:
@@ -111,7 +111,8 @@ class SocketPool(NodePool):
         return None
 
     def _close_idle(self, before_s: float) -> None:
-        # Another thread may take the oldest connection between the two steps. Closing the next one is harmless.
+        # Another thread may take the oldest connection between the check and `popleft`. Closing the next one is
+        # harmless.
         with contextlib.suppress(IndexError):
             while self._idle[0][1] < before_s:
                 self._idle.popleft()[0].close()
