@@ -407,7 +407,7 @@ class Worker(TaskApp):
                 taken_signals.enter_context(on_signals(self.stop, lambda: _reload(credentials)))
             link.start()
             await self._until_stopped(link)
-            # A draining worker starts no new runs, so its schedules no longer count.
+            # A draining worker starts no new runs, so it stops defending its schedules against other workers' changes.
             self._stop_registering()
             self._log_stopping(link, signals)
             await link.drain(self._wait_grace_period())

@@ -12,11 +12,12 @@ from dataclasses import dataclass
 
 # The worker prefetches about as many executions as its handlers finish in this time.
 _WINDOW_S = 0.5
-# When a worker runs out of work after at least this many executions in a row, that window stands still until the next
-# lease arrives, but at most for `_MAX_PAUSE_S`.
+# When a worker runs out of work after at least this many executions in a row, a *pause* begins, which does not count
+# towards `_WINDOW_S`. It lasts until the next lease arrives, but at most `_MAX_PAUSE_S`.
 _MIN_BURST = 16
 _MAX_PAUSE_S = 1.5
-# How long `CreditPolicy.lower` lasts. Credit names no handler, so a longer time would starve the handlers that can run.
+# How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, but it covers all
+# handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
 # A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
 # Such a worker saves up its free credit, and sends it in large *bulk grants*.
@@ -78,7 +79,10 @@ class CreditPolicy:
         return self._clock() - self._paused_s - self._current_pause_s()
 
     def lower(self, count: int, *, least: int) -> None:
-        """Counts `count` fewer slots, down to `least`. Calls add up, and all expire `_LOWERED_S` after the first."""
+        """Computes the target for a while as if the worker had `count` fewer slots, but no fewer than `least`.
+
+        Calls add up, and all expire `_LOWERED_S` after the first.
+        """
         if (now_s := self._clock()) >= self._lowered_until_s:
             self._lowered, self._lowered_until_s = self._concurrency, now_s + _LOWERED_S
         self._lowered = min(self._concurrency, max(self._lowered - count, least))

@@ -531,7 +531,8 @@ class Link:
         if self.session is not None:
             self._policy.reset(self.pool.finished)
             if backlog := self.pool.awaiting_process:
-                # Free slots are of no use to these executions. Keep enough credit for each process to get its next one.
+                # These executions wait for a process, not for a slot, so request fewer. Keep enough credit for each
+                # process to get its next execution.
                 self._policy.lower(backlog, least=self.pool.running + self._processes)
             self.pool.skip_ramp()
             self._withdraw_credit()

@@ -21,7 +21,7 @@ class PoolListener(Protocol):
 
     @property
     def started_after_s(self) -> float:
-        """How long a handler must run before `report_started` has the cluster record it as RUNNING."""
+        """How long a handler must run before `report_started` reports it to the cluster as RUNNING."""
         ...
 
     def report_started(self, running: Sequence[Running]) -> None: ...
@@ -30,7 +30,7 @@ class PoolListener(Protocol):
         """Acts on time that has passed while no timer could run.
 
         It stops all handlers if their leases may have expired during a system suspend, and releases the waiting
-        executions if they are overdue.
+        executions if they have waited too long to start.
         """
 
     def all_stuck(self, handlers: str) -> None:

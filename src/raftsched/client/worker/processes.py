@@ -73,7 +73,10 @@ class HandlerProcesses:
 
     @cached_property
     def _drain_pipe(self) -> tuple[Connection, Connection]:
-        """The reading and writing ends of a pipe that all processes watch. None reads it, so one write reaches all."""
+        """The reading and writing ends of a pipe that all processes watch.
+
+        No process reads from it, so after one write it stays readable for all of them.
+        """
         return _spawn.Pipe(duplex=False)
 
     def announce_drain(self) -> None:
@@ -101,8 +104,8 @@ class HandlerProcesses:
             del self._busy[context]
         child.jobs += 1
         if self._recycling.is_due(context.handler, child.jobs, outcome.memory_bytes):
-            # The outcome does not wait for the exit, which would count towards the attempt's run timeout.
-            # The worker's own exit would kill the process. Python waits for this thread first, as it is no daemon.
+            # A thread waits for the process to exit, because waiting here would count towards the attempt's run
+            # timeout. The thread is not a daemon, so an exiting worker waits for it instead of killing the process.
             threading.Thread(target=child.shut_down, name="raftsched-recycle", daemon=False).start()
         else:
             self._idle.append(child)
@@ -125,7 +128,7 @@ class HandlerProcesses:
             child.kill()
 
     def close(self) -> None:
-        """Kills the idle and busy processes. A recycled process keeps its time to exit."""
+        """Kills the idle and busy processes. A process that is being recycled is left to finish exiting."""
         for child in (*self._idle, *self._busy.values()):
             child.kill()
         self._idle.clear()

@@ -43,7 +43,8 @@ _SLICE_MS = 5
 # The maximum number of runners started per event loop iteration. The number starts at 1, and doubles in each iteration
 # while work is waiting.
 _MAX_BURST = 64
-# Runners that skip that ramp (see `skip_ramp`) may together occupy the event loop for this long. The rest exit unused.
+# Runners that `skip_ramp` lets start all at once may together occupy the event loop for this long. Those that have not
+# run by then exit without taking an execution.
 _UNRAMPED_SLICE_S = 0.05
 # More waiting executions than this count as a backlog.
 _MIN_BACKLOG = 128
@@ -192,9 +193,10 @@ class RunnerPool:
             self._spawn()
 
     def skip_ramp(self) -> None:
-        """Lets the next executions fill the slots that are free now in one event loop iteration.
+        """Lets the pool start runners for all currently free slots at once, when the next executions arrive.
 
-        The ramp takes several iterations. Beside a handler that computes, that is longer than an execution may wait.
+        Normally the number of new runners ramps up over several event loop iterations (see `_MAX_BURST`). If a
+        CPU-bound handler makes each iteration slow, the waiting executions would be released before they could start.
         """
         self._unramped = self._concurrency - self.running
 
@@ -283,7 +285,7 @@ class RunnerPool:
         self._blockers[blocker] = where
 
     def report_again(self) -> None:
-        """Has the watchdog report the long-running executions to the cluster as started again.
+        """Marks all running executions as unreported, so that the watchdog repeats its Started reports.
 
         It is called when an earlier report could not be sent, or may have been lost with its stream.
         """
@@ -368,7 +370,7 @@ class RunnerPool:
         if self._unramped:
             count = min(free, self._unramped, resumable + sum(block.count - block.next for block in self._waiting))
             self._unramped -= count
-            # The first of these runners to run reads the clock for all.
+            # These runners share one `_UNRAMPED_SLICE_S`, which begins when the first of them runs.
             burst_began_s = cache(self.now_s)
             for _ in range(count):
                 self._begin_runner(burst_began_s)

@@ -24,8 +24,8 @@ T = TypeVar("T")
 
 _CONTEXT_LINES = 5
 _MECHANISM = {"type": "raftsched", "handled": False}
-# The keys of an event that a handler's process passes to the worker. The values of the first kind are dictionaries, and
-# are merged with the worker's. Those of the second kind replace the worker's.
+# The keys of an event that a handler's process passes to the worker. The values of `_MERGED_KEYS` are dictionaries, and
+# are merged with the worker's. Those of `_REPLACED_KEYS` replace the worker's.
 _MERGED_KEYS = ("tags", "contexts", "extra")
 _REPLACED_KEYS = ("user", "fingerprint", "breadcrumbs")
 
@@ -47,7 +47,7 @@ def attempt_scopes(context: Context) -> Iterator[None]:
     if context.sentry_scopes is None:
         context.sentry_scopes = sdk.Scope.get_isolation_scope().fork(), sdk.Scope.get_current_scope().fork()
         for scope in context.sentry_scopes:
-            # The worker's breadcrumbs include its log records about other jobs.
+            # The worker's breadcrumbs are dropped, because they include its log records about other jobs.
             scope.clear_breadcrumbs()
         context.sentry_scopes[0].set_new_propagation_context()
     with _using(sdk, *context.sentry_scopes):
