@@ -38,7 +38,8 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         hint = "; to delay a recurring job, pass a timedelta as start" if given[0] == "delay" and given[1:] else ""
         raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
     if spec.rule is not values.DependencyRule.UNSPECIFIED and not spec.depends_on:
-        # Most rules are met by an empty list, so the job runs at once.
+        # A dependency rule without upstreams is accepted if the job has no schedule, and if the rule is met without any
+        # upstream. The job then runs at once.
         if given or not is_needed:
             raise InvalidField("only a job with depends_on has a rule", field="rule")
         if member_name(values.DependencyRule, spec.rule, "rule") in ("ANY_SUCCESS", "ANY_FAILED"):

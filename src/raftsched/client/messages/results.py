@@ -103,7 +103,10 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
 
 
 def decoder_of(kind: type) -> Callable[[bytes], Any]:
-    """Returns the function that reads a result as `str`, `bytes` or `object`. Both raise InvalidField."""
+    """Returns the function that reads a result as `str`, `bytes` or `object`.
+
+    Raises InvalidField for any other `kind`. The returned function raises it for a result that it cannot decode.
+    """
     if kind not in (str, bytes, object):
         raise InvalidField(f"must be str, bytes or object, not {kind!r}", field="kind")
 
@@ -122,12 +125,12 @@ def _as_text(result: bytes) -> str:
 
 
 def _as_bytes(result: bytes) -> bytes:
-    # This decoder accepts both alphabets, and ignores surplus padding.
+    # This decoder accepts both the standard and the URL-safe base64 alphabet, and ignores surplus padding.
     return base64.urlsafe_b64decode(_as_text(result) + "==") if isinstance(result, JsonBytesResult) else bytes(result)
 
 
 def _as_returned(result: bytes) -> Any:
-    """Decodes a result by its encoding. Without one, it is the first that fits of None, JSON, text and bytes."""
+    """Decodes a result by its encoding. Without an encoding, it tries None, JSON, text and bytes, in that order."""
     if isinstance(result, BytesResult | JsonBytesResult):
         return _as_bytes(result)
     if isinstance(result, TextResult):

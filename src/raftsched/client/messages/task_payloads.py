@@ -27,16 +27,18 @@ _PREFIX = "task:"
 class RepeatRules(NamedTuple):
     """What a repeat of a task's request is compared by, besides the handler, the name and the schedule."""
 
-    # The settings that `Task.using` gave, which must match. A label counts as "labels.KEY". All others are the task's.
+    # The settings that `Task.using` gave, which must match. A label counts as "labels.KEY". All other settings come
+    # from the task, and may differ.
     own_settings: tuple[str, ...] = ()
     # The arrays in the payload that stand for sets, so that their order does not matter.
     set_paths: tuple[Path, ...] = ()
-    # Further fields that may differ, because the outbox's relay deducts the job's wait from them.
+    # Further fields that may differ, because the outbox's relay deducts from them the time that the job has waited in
+    # the outbox.
     deducted: tuple[str, ...] = ()
 
 
 class TaskPayload(bytes):
-    """The JSON of a task's arguments. It brings its rules along wherever its JobSpec goes."""
+    """The JSON of a task's arguments. It carries the job's RepeatRules, so that they travel with the JobSpec."""
 
     rules = RepeatRules()
 
@@ -86,8 +88,9 @@ def attached_rules(job: job_pb2.Job) -> RepeatRules:
 def has_equal_arguments(job: job_pb2.Job, rules: RepeatRules, stored: job_pb2.Job) -> bool:
     """Whether the requested job calls the same task as the stored job, with equal arguments.
 
-    A process that does not have the task compares the JSON, in any order of keys and of the items of sets. It takes
-    the task's types to see that `Decimal("1.0")` equals `Decimal("1.00")`, or that an argument equals its default.
+    A process that does not have the task compares the JSON, in any order of keys and of the items of sets. Only a
+    process with the task's types can see that `Decimal("1.0")` equals `Decimal("1.00")`, or that an argument equals its
+    default.
     """
     if job.handler != stored.handler:
         return False
