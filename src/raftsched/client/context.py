@@ -243,7 +243,7 @@ class Context:
 
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
-        # The import loads the code of tasks, which a plain client does not need.
+        # The import is lazy because it loads the code of tasks, which a plain client does not need.
         from raftsched.client.family import Family
 
         return self._known_family or vars(self).setdefault(

@@ -59,8 +59,8 @@ async def create_together(client: ClientPart, creations: Sequence[Creation]) -> 
                         mutates=True,
                     )
             except RaftschedError as error:
-                # Any other error refuses the bulk call as such, for example on a node of a release that lacks it. Each
-                # request then gets its own error below.
+                # A non-retryable error concerns the bulk call itself, for example on a node whose release lacks that
+                # call. Each request is then sent singly below.
                 if error.retryable:
                     raise
         for one in together:
