@@ -522,7 +522,7 @@ class Model:
         if now == "started":
             self._offer(Execution(job, key or self.now_ms, "", may_begin=key not in job.revived))
         elif now == "unmet" and job.is_error_step and job.recurs:
-            # The tick is skipped for good, as if the overlap policy had refused its start.
+            # The tick is skipped permanently, as if the overlap policy had refused its start.
             job.decided[key] = "started"
             self.skip(job, key)
         elif now == "unmet":

@@ -242,6 +242,8 @@ class Sent(Generic[R_co]):
 
     async def _cancel(self, client: Client) -> None:
         job = await self._job(client)
+        if job.state is JobState.CANCELLED:
+            return
         try:
             await client.cancel(job.id)
         except JobRunning:

@@ -72,3 +72,11 @@ def test_depends_on_takes_any_number_of_handles(cluster: LocalCluster, width: in
 def test_a_rule_that_needs_an_upstream_refuses_an_empty_list(rule: DependencyRule) -> None:
     with pytest.raises(InvalidField, match="depends_on is empty"):
         count.using(depends_on=[], rule=rule)
+
+
+def test_a_cancel_can_be_repeated_after_the_execution_was_cancelled(cluster: LocalCluster) -> None:
+    sent = await_payment.send()
+    cluster.run_until_idle()
+    cluster.client.cancel_execution(cluster.client.get(sent.job_id).last_execution_id)
+    sent.cancel()
+    assert sent.state() == "CANCELLED"

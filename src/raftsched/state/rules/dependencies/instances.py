@@ -6,7 +6,7 @@ when the rule is met, and UNMET when the rule can no longer be met. A successful
 *revives* an UNMET instance.
 
 For an *error step* (the rule ANY_FAILED), an unmet rule is the healthy outcome. A recurring error step then skips the
-tick for good, so that its instances do not accumulate. A one-off is stored as UPSTREAM_FAILED, which gives it the same
+tick permanently, so its instances do not accumulate. A one-off is stored as UPSTREAM_FAILED, which gives it the same
 pause, cancel and retention, but users see that state as NOT_NEEDED. An error step has no downstreams.
 
 This is the reference path; `work_queue` calls it for one downstream at a time. Functions return the *steps* that they
