@@ -136,7 +136,7 @@ def _start_replay(
     new_key, job_rows[job_key] = started.execution_key, started.job_row
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
-    replaying.on_replayed(context, old.job, keys.unpack_id(execution_key), keys.unpack_id(new_key))
+    replaying.on_replayed(context, old, keys.unpack_id(execution_key), keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 

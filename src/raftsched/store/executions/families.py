@@ -45,7 +45,7 @@ TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"w", b"x", b"y", b"z"
 NEVER_MS = 253_370_764_800_000
 
 _FAMILY = struct.Struct(">QQQBII??")
-_SPAWN = struct.Struct(">QIIIIII?")
+_SPAWN = struct.Struct(">QIIIIIIQ?")
 _UPLOAD = struct.Struct(">QQII")
 _RANGE = struct.Struct(">QIIQI")
 _WAIT = struct.Struct(">QQQII?I?H")
@@ -76,8 +76,9 @@ class Spawn(NamedTuple):
     created: int = 0
     succeeded: int = 0
     failed: int = 0
-    # The failures that a wait has reported to the handler.
+    # The failures that a wait has reported to the handler, and the time of the last such wait.
     shown: int = 0
+    shown_ms: int = 0
     # The parent has cancelled these children, so their failures do not count against it.
     cancelled: bool = False
     key: str = ""
@@ -241,15 +242,23 @@ def put_spawn(writer: Writer, spawn: Spawn) -> None:
 
 
 def add_counts(writer: Writer, children: ChildRange, *, succeeded: int = 0, failed: int = 0) -> None:
-    """Counts children of this range as ended. A negative `failed` makes them unfinished again, for a replay."""
+    """Counts children of this range as ended."""
     old = get_spawn(writer, children.family, children.spawn)
-    shown = max(0, old.shown + min(0, failed))
-    spawn = old._replace(succeeded=old.succeeded + succeeded, failed=old.failed + failed, shown=shown)
-    if spawn.failed < 0 or spawn.unfinished < 0:
+    spawn = old._replace(succeeded=old.succeeded + succeeded, failed=old.failed + failed)
+    if spawn.unfinished < 0:
         raise ImpossibleState(f"a child of family {spawn.family} was counted twice")
     put_spawn(writer, spawn)
     if not spawn.unfinished or (spawn.failed and not old.failed):
         recheck_later(writer, spawn.family)
+
+
+def count_replay(writer: Writer, children: ChildRange, failed_ms: int) -> None:
+    """Counts a child of this range, which became a dead letter at `failed_ms`, as unfinished again."""
+    old = get_spawn(writer, children.family, children.spawn)
+    if not old.failed:
+        raise ImpossibleState(f"a child of family {old.family} was replayed twice")
+    was_shown = old.shown == old.failed or (old.shown > 0 and failed_ms <= old.shown_ms)
+    put_spawn(writer, old._replace(failed=old.failed - 1, shown=old.shown - was_shown))
 
 
 def recheck_later(writer: Writer, family: int) -> None:

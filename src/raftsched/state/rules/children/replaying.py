@@ -2,7 +2,7 @@
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks
 from raftsched.store.executions.family_walks import Action, Walk
 
@@ -14,11 +14,11 @@ def is_refused(context: ApplyContext, job: int, execution: int) -> bool:
     return cancelling.are_cancelled(context, families.range_of(context.writer, job))
 
 
-def on_replayed(context: ApplyContext, job: int, execution: int, replay: int) -> None:
+def on_replayed(context: ApplyContext, dead_letter: rows.ExecutionRow, execution: int, replay: int) -> None:
     """Counts a child as unfinished again. A parent's replay takes the family over, and replays its dead letters."""
     writer = context.writer
-    if siblings := families.range_of(writer, job):
-        families.add_counts(writer, siblings, failed=-1)
+    if siblings := families.range_of(writer, dead_letter.job):
+        families.count_replay(writer, siblings, dead_letter.changed_ms)
     if family := families.of_execution(writer, execution):
         families.put(writer, family._replace(execution=replay, replaying=True))
         writer.put(writer.tables.families, families.key_of(families.BY_EXECUTION, replay), keys.pack_id(family.id))

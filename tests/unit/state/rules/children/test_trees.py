@@ -134,6 +134,21 @@ def test_a_cancel_reaches_all_descendants_and_none_starts_meanwhile(
     assert remains.check(node.machine, deletes=cancel is cancel_job) == {}
 
 
+@pytest.mark.parametrize(("replayed", "end"), [(0, ExecutionState.DEAD_LETTER), (1, ExecutionState.SUCCEEDED)])
+def test_a_childs_replay_does_not_change_which_failure_a_wait_has_shown(node: Node, replayed: int, end: int) -> None:
+    parent = Parent(node)
+    parent.spawn(2)
+    children = shown, unshown = next_child(parent), next_child(parent)
+    die(shown)
+    assert parent.check(fail_fast=True) == child_pb2.WAIT_OUTCOME_CHILD_FAILED
+    node.advance(1)
+    die(unshown)
+    node.want(Replayed, replay(children[replayed]))
+    parent.run_children(1)
+    parent.finish()
+    assert parent.state == end
+
+
 def test_the_workers_of_a_cancelled_parent_and_of_its_child_are_asked_to_stop(node: Node) -> None:
     root = Parent(node)
     root.spawn(1)
