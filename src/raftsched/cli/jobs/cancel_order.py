@@ -4,6 +4,8 @@ Downstream jobs treat a cancelled upstream as skipped, which can satisfy a rule 
 Likewise, cancelling a replaced job can start a tick that waits in its successor's overlap queue. So downstreams and
 such successors are cancelled first. A name on the command line covers the name's current job and its predecessors, the
 earlier jobs that `apply` has replaced.
+
+Cancelling a child can end its parent's wait, so children come after all other jobs, each after its ancestors.
 """
 
 from collections import defaultdict
@@ -39,6 +41,9 @@ def downstreams_first(client: SyncClient, refs: Sequence[JobRef]) -> Iterator[Jo
     jobs_by_ref = {ref: jobs for ref in refs if (jobs := [*_jobs_of(client, ref)])}
     # Unknown refs come last. The caller's cancel or delete reports them.
     unknown = [ref for ref in refs if ref not in jobs_by_ref]
+    # A child has no dependencies or predecessors, and is newer than its parent.
+    children = sorted((ref for ref, jobs in jobs_by_ref.items() if jobs[0].parent), key=int)
+    jobs_by_ref = {ref: jobs for ref, jobs in jobs_by_ref.items() if not jobs[0].parent}
     positions = _positions(client, [job for jobs in jobs_by_ref.values() for job in jobs])
     order = sorted(jobs_by_ref, key=lambda ref: positions[jobs_by_ref[ref][0].id], reverse=True)
     if any(len(jobs) > 1 for jobs in jobs_by_ref.values()):
@@ -47,7 +52,7 @@ def downstreams_first(client: SyncClient, refs: Sequence[JobRef]) -> Iterator[Jo
         except CycleError:
             yield from _job_by_job(client, jobs_by_ref, positions)
             order = []
-    yield from order + unknown
+    yield from order + children + unknown
 
 
 def _jobs_of(client: SyncClient, ref: JobRef) -> Iterator[Job]:

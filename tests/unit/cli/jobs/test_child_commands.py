@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.client import RetryPolicy, Worker, current_context
+from raftsched.cli.jobs.cancel_order import downstreams_first
+from raftsched.client import RetryPolicy, SyncClient, Worker, current_context
 from raftsched.testing import LocalCluster
 from tests.unit.cli.conftest import CommandLine
 
@@ -56,6 +57,11 @@ def test_a_tree_is_shown_and_filtered() -> None:
     for group in ("job", "execution", "dead-letter"):
         assert "bounce" in cli.text(group, "list", "--parent", "1")
         assert "bounce" not in cli.text(group, "list", "--parent", "2")
+
+
+def test_one_command_cancels_parents_before_their_children() -> None:
+    with SyncClient([ADDRESS]) as client:
+        assert [*downstreams_first(client, [4, 1, 2])] == [1, 2, 4]
 
 
 def test_a_signal_carries_json_and_is_set_once(cluster: LocalCluster) -> None:
