@@ -42,7 +42,10 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
-    if _has_unreplayable_members(ctx, ctx.profile(row.profile).message.namespace, record.failure.id):
+    refusing = _jobs_of_unreplayable(ctx, ctx.profile(row.profile).message.namespace, record.failure.id)
+    if row.job in refusing:
+        return "fix the cause, then run it again", f"dead-letter replay {record.id}"
+    if refusing:
         return "fix the cause, then run the job's similar failures again", f"{command} --job {row.job}"
     return "fix the cause, then run this and all similar failures again", command
 
@@ -61,13 +64,12 @@ def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:
     return ctx.job_state(job) in (None, rows.JOB_CANCELLED)
 
 
-def _has_unreplayable_members(ctx: ExplainContext, namespace: str, group: str) -> bool:
-    """Whether replaying all dead letters with a similar error (the failure group `group`) would be refused in part.
-
-    That is the case if the job of one of them is cancelled or deleted.
-    """
-    if not ctx.view.state().jobs_cancelled:
-        return False
+def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> set[int]:
+    """Returns the jobs of the dead letters with a similar error (the failure group `group`) that refuse a replay."""
+    if not (ctx.view.state().jobs_cancelled or ctx.view.cursor(ctx.view.tables.families).first()):
+        return set()
     similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
     found = take(similar, limit=_MAX_COST, max_cost=_MAX_COST).items
-    return any(_is_cancelled_or_gone(ctx, job) for job in {rows.number_at(row, rows.EXECUTION_JOB) for _, row in found})
+    jobs = {execution: rows.number_at(row, rows.EXECUTION_JOB) for execution, row in found}
+    in_cancelled_trees = {job for execution, job in jobs.items() if is_in_cancelled_tree(ctx.view, job, execution)}
+    return in_cancelled_trees | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}

@@ -1,5 +1,7 @@
 """Explanations of parents, children and waits."""
 
+from datetime import timedelta
+
 from raftsched.client import JobSpec, Node
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 from tests.unit.api.children.support import PART, Parent, start
@@ -37,6 +39,15 @@ async def test_why_leads_from_a_cancelled_child_to_its_parent(api: Api, harness:
     assert "dead-letter discard" in (await why(harness, dead, "FAILED")).command
     for child in children:
         assert (await why(harness, child, "CANCELLED")).command == f"raftsched why --execution {parent.execution}"
+
+
+async def test_the_advised_replay_leaves_out_a_cancelled_tree(api: Api, harness: Harness) -> None:
+    parent = await start(api, harness.client)
+    await parent.spawn({"handler": "h"})
+    other = await harness.client.create_spec(JobSpec("h", delay=timedelta()))
+    harness.core.fail(harness.lease_after())
+    await parent.call("CancelChildren", spawn=1)
+    assert f"--job {other.id}" in (await why(harness, other.id, "FAILED")).command
 
 
 async def test_a_step_that_waits_is_running_and_fails_with_its_child(api: Api, harness: Harness) -> None:
