@@ -23,6 +23,7 @@ def main() -> int:
     kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then correct them")
     kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
     kind.add_argument("--outages", action="store_true", help="stop all nodes for minutes to years, again and again")
+    kind.add_argument("--trees", action="store_true", help="run jobs that spawn children and wait")
     parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to test Raft quickly")
     parser.add_argument("--keep-going", action="store_true", help="continue after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
@@ -45,6 +46,7 @@ def main() -> int:
             corrected=given.corrected,
             consensus=given.consensus,
             outages=given.outages,
+            trees=given.trees,
         ),
         keep_going=given.keep_going,
         quiet=given.quiet,

@@ -35,7 +35,9 @@ class SeedResult:
         )
 
 
-def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool) -> SeedResult:
+def run_seed(
+    seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool, trees: bool
+) -> SeedResult:
     """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
     if not gc.get_freeze_count():
@@ -43,6 +45,7 @@ def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consens
         gc.freeze()
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     settings = for_outages(settings) if outages else settings
+    settings = for_trees(settings) if trees else settings
     try:
         outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
     except Violation as error:
@@ -85,11 +88,26 @@ def for_outages(settings: Settings) -> Settings:
     )
 
 
+def for_trees(settings: Settings) -> Settings:
+    """Returns settings for `--trees`: the seed's cluster and faults, with the clients and workers of trees.py."""
+    return replace(settings, has_trees=True, has_services=False, has_deployments=False, has_namespaces=False)
+
+
 def run_seeds(
-    seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool, outages: bool
+    seeds: Iterable[int],
+    minutes: float,
+    jobs: int,
+    *,
+    mixed: bool,
+    corrected: bool,
+    consensus: bool,
+    outages: bool,
+    trees: bool,
 ) -> Iterator[SeedResult]:
     """Yields the result of each seed, in order of completion."""
-    one = partial(run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus, outages=outages)
+    one = partial(
+        run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus, outages=outages, trees=trees
+    )
     if jobs <= 1:
         yield from map(one, seeds)
         return

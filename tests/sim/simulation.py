@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -27,11 +28,13 @@ from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.actors.specs import CHANGES_MS
+from tests.sim.actors.trees import TreeClient, TreeWorker, slow_trees
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
 from tests.sim.checks.final_checks import StateView, check_final_state, is_drained
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.searches import check_searches
+from tests.sim.checks.tree_watch import TreeWatch
 from tests.sim.checks.witness import Witness
 from tests.sim.faults.backlogs import small_backlogs, small_sweeps
 from tests.sim.faults.corrections import AHEAD_MS, Corrections
@@ -101,6 +104,8 @@ class Settings:
     pauses_queues: bool = False
     # Whether the clients are the Deployers of deployments.py.
     has_deployments: bool = False
+    # Whether the clients and workers are those of trees.py.
+    has_trees: bool = False
     # Whether sweeps run back to back, in steps so small that other commands interleave with them.
     sweeps_always: bool = False
     # The interval at which nodes compare their whole content; 0 means never.
@@ -211,8 +216,14 @@ class Simulation:
             for number in range(1, settings.nodes + 1)
         ]
         self.witness.nodes = self.nodes
+        worker_type = ServiceWorker if settings.has_services else SimWorker
+        client_type = deployments.Deployer if settings.has_deployments else SimClient
+        self._trees = TreeWatch(self.ledger)
+        if settings.has_trees:
+            worker_type, client_type = partial(TreeWorker, watch=self._trees), partial(TreeClient, watch=self._trees)
+            self.witness.on_new_entry = self._trees.entry_applied
         self.workers = [
-            (ServiceWorker if settings.has_services else SimWorker)(
+            worker_type(
                 FIRST_WORKER + at,
                 nodes=self._reached_by(at),
                 timeline=self.timeline,
@@ -227,7 +238,7 @@ class Simulation:
             worker.misbehaves = True
         self.loop = SimLoop(self.timeline)
         self.clients = [
-            (deployments.Deployer if settings.has_deployments else SimClient)(
+            client_type(
                 FIRST_CLIENT + at,
                 nodes=self.nodes,
                 timeline=self.timeline,
@@ -429,6 +440,8 @@ class Simulation:
             return self._corrections.check(StateView(engine.machine, engine.store))
         if self._outages:
             return self._outages.check(StateView(engine.machine, engine.store))
+        if self.settings.has_trees:
+            return self._trees.check_finally(StateView(engine.machine, engine.store))
         if self.settings.has_deployments:
             return deployments.check_deployments(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
@@ -484,6 +497,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
+            slow_trees() if simulation.settings.has_trees and seed % 2 else nullcontext(),
             mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):
             return simulation.run()
@@ -492,6 +506,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
         again += " --mixed" if simulation.settings.upgrade_share else ""
         again += " --outages" if simulation.settings.has_outages else ""
+        again += " --trees" if simulation.settings.has_trees else ""
         again += " --corrected" if simulation.settings.ahead_ms else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"

@@ -52,7 +52,7 @@ class HandlerCalls:
         run = self._guard()
         self._timeline.after(delay_us, lambda: run(call))
 
-    def _call(self, method: str, request: Message, then: Callable[[CallResult], None]) -> None:
+    def call(self, method: str, request: Message, then: Callable[[CallResult], None]) -> None:
         """Calls a random node, and passes the result to `then`.
 
         A timeout gives an empty result. `then` is not called if the worker has crashed in the meantime.
@@ -104,7 +104,7 @@ class HandlerCalls:
                 self._ledger.count("keys done before" if found.response.completed else "keys of others")
                 then(found.response.completed)
 
-        self._call("claim", request, on_response)
+        self.call("claim", request, on_response)
 
     def _check_claim(
         self, known: Done | None, leased: LeasedExecution, key: str, response: dedup_pb2.ClaimResponse
@@ -127,7 +127,7 @@ class HandlerCalls:
             then(found.response is not None)
 
         request = dedup_pb2.CompleteRequest(key=key, token=leased.token, result=result)
-        self._call("complete", request, on_response)
+        self.call("complete", request, on_response)
 
     def _refused(self, error: RaftschedError, expected: type[RaftschedError]) -> None:
         if isinstance(error, expected):
@@ -156,7 +156,7 @@ class HandlerCalls:
                     raise Violation(f"execution {execution} has the result {result!r}")
                 self._ledger.results_read[execution] = result
 
-        self._call("result", request, on_response)
+        self.call("result", request, on_response)
 
 
 def result_of(execution: int, token: int) -> str:

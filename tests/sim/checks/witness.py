@@ -20,6 +20,7 @@ from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.earlier import groups
 from raftsched.store.environment import Store
+from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
@@ -46,6 +47,8 @@ _ALLOWED = {(int(before), int(after)) for (before, _), after in EXECUTION_TRANSI
     (int(ExecutionState.LEASED), int(ExecutionState.DEAD_LETTER)),
     (int(ExecutionState.RUNNING), int(ExecutionState.DEAD_LETTER)),
 }
+# Only a parent that has returned ends while it is SNOOZED.
+_ALLOWED_FOR_PARENTS = {(ExecutionState.SNOOZED, end) for end in _OVER}
 # How many of the newest committed entries a new leader's log is compared with.
 LOOK_BACK = 1_000
 # While a leader searches for the point where the logs agree, a heartbeat response may make it repeat its probe.
@@ -335,7 +338,9 @@ class Witness:
             self.worker_groups.changed(machine._context, execution, old, value)
             if status in _OVER:
                 self.history.ended_ms.setdefault(execution, now_ms)
-            if status != old[rows.EXECUTION_STATUS] and (old[rows.EXECUTION_STATUS], status) not in _ALLOWED:
+            change = old[rows.EXECUTION_STATUS], status
+            is_parents = change in _ALLOWED_FOR_PARENTS and families.of_execution(machine._context.writer, execution)
+            if status != change[0] and change not in _ALLOWED and not is_parents:
                 raise Violation(f"execution {execution} went from {old[rows.EXECUTION_STATUS]} to {status}")
             token = int.from_bytes(value[rows.EXECUTION_TOKEN], "big")
             if status == ExecutionState.LEASED and old[rows.EXECUTION_STATUS] == ExecutionState.PENDING:

@@ -15,6 +15,7 @@ from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.unknown_fields import check_on_arrival
+from raftsched.api.children.service import ChildService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.dedup_service import DedupService
 from raftsched.api.executions.service import ExecutionService
@@ -217,6 +218,7 @@ class SimNode:
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
+        self._children = ChildService(gate, self.core.wall_ms)
         self._workers = WorkerService(self.core, self._hub, worker_settings(self._config))
         self._peers.start()
         self.wake(0)
@@ -454,6 +456,7 @@ class SimNode:
             "reschedule": self._jobs.RescheduleJob,
             "delete": self._jobs.DeleteJob,
             **({method: getattr(self._queues, method)} if method.endswith("Queue") else {}),
+            **({method: getattr(self._children, method)} if hasattr(self._children, method) else {}),
             "Explain": self._explain.Explain,
             "put_limit": self._limits.PutLimit,
             "delete_limit": self._limits.DeleteLimit,

@@ -1,0 +1,194 @@
+"""Simulated handlers that spawn children and wait, and the clients that start, signal, cancel and replay their trees.
+
+The usual accounting knows only the jobs that clients create, so seeds with trees use `checks/tree_watch.py` instead.
+"""
+
+import asyncio
+import random
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from functools import partial
+from typing import Any
+from unittest import mock
+
+from google.protobuf.message import Message
+
+from raftsched.model.errors import JobStateForbids, LeaseOver, RaftschedError
+from raftsched.model.retry import WAITING_CLASS
+from raftsched.state.commands import family_walks
+from raftsched.state.rules.children import progress
+from raftsched.state.rules.row_budget import Budget
+from raftsched.v1 import child_pb2, execution_pb2, job_pb2
+from tests.sim.actors.client import NoResponse, SimClient
+from tests.sim.actors.worker import SimWorker
+from tests.sim.actors.worker_state import LeasedExecution, Result
+from tests.sim.checks.tree_watch import Origin, TreeWatch
+from tests.sim.world.calls import CallResult
+from tests.sim.world.timeline import MILLISECOND_US, Violation
+
+PARENT = "parent"
+SIGNAL = "paid"
+_LEAVES = ("quick", "quick", "quick", "slow", "moody")
+_DEPTH = 2
+_UNKNOWN_OUTCOMES = ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED")
+# Yields requests of ChildService and receives their responses. It returns "returns", "fails" or "suspends".
+Handler = Generator[Message, Any, str]
+
+
+@contextmanager
+def slow_trees() -> Iterator[None]:
+    """Lets a log entry create one page, wake one parent and cancel one child, so that other commands come between."""
+    with (
+        mock.patch.object(progress, "Budget", partial(Budget, rows=1)),
+        mock.patch.multiple(family_walks, ROWS=6, AT_ONCE=1),
+    ):
+        yield
+
+
+def _job(handler: str, origin: Origin, rng: random.Random) -> job_pb2.Job:
+    retry = {"max_attempts": 3, "initial_backoff": timedelta(milliseconds=200)}
+    delay = timedelta(seconds=rng.choice((0, 0, 0, 1)))
+    return job_pb2.Job(handler=handler, payload=origin.payload(), delay=delay, retry=retry)
+
+
+class TreeWorker(SimWorker):
+    """A worker that also has the handler PARENT."""
+
+    def __init__(self, number: int, *, watch: TreeWatch, **parts: Any) -> None:
+        super().__init__(number, **parts)
+        self._watch = watch
+
+    def _finish(self, leased: LeasedExecution) -> None:
+        if leased.handler == PARENT:
+            self._advance(leased, self._parent(leased), None)
+        else:
+            super()._finish(leased)
+
+    def _parent(self, leased: LeasedExecution) -> Handler:
+        """Runs one or two stages. A job has the same waits in each attempt, but never the same lists."""
+        script, depth = random.Random(leased.job_id), Origin.parse(leased.payload).depth
+        lease = {"execution_id": leased.execution, "token": leased.token}
+        for spawn in range(1, script.randint(1, 2) + 1):
+            for page in self._pages(leased, spawn, depth + 1):
+                if page.offset and self._rng.random() < 0.15:
+                    self._ledger.count("interrupted uploads")
+                    return "fails"
+                if (response := (yield page)).spawn:
+                    break
+            self._watch.sizes[leased.job_id, spawn].add(response.count)
+            kind = script.choice(("all", "all", "fail fast", "none", "cancel", *["signal"] * 3 * (depth == 0)))
+            if kind == "cancel":
+                yield child_pb2.CancelChildrenRequest(**lease, spawn=spawn)
+            if kind in ("cancel", "none"):
+                continue
+            wait = child_pb2.CheckWaitRequest(**lease, timeout=script.choice((None, None, timedelta(seconds=2))))
+            if kind == "signal":
+                # The signal may never be sent.
+                wait.signal, wait.repeat, wait.timeout.seconds = SIGNAL, spawn, 10
+            else:
+                wait.after_spawn, wait.through_spawn, wait.fail_fast = spawn - 1, spawn, kind == "fail fast"
+            response = yield wait
+            self._ledger.count(f"{wait.signal or 'children'} {child_pb2.WaitOutcome.Name(response.outcome)}")
+            if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
+                self._watch.waits[leased.execution, leased.token] = wait
+                return "suspends"
+            if wait.signal and response.outcome == child_pb2.WAIT_OUTCOME_DONE and int(response.value) != leased.job_id:
+                raise Violation(f"job {leased.job_id} got the signal of job {response.value}")
+        return "returns"
+
+    def _pages(self, leased: LeasedExecution, spawn: int, depth: int) -> list[child_pb2.SpawnChildrenRequest]:
+        rng = self._rng
+        origin = Origin(depth, leased.job_id, spawn, leased.token, size=rng.randint(0, 5))
+        handlers = (*_LEAVES, PARENT) if depth < _DEPTH else _LEAVES
+        jobs = [_job(rng.choice(handlers), origin._replace(position=at), rng) for at in range(origin.size)]
+        page = partial(
+            child_pb2.SpawnChildrenRequest, execution_id=leased.execution, token=leased.token, key=str(spawn), upload=1
+        )
+        offsets = range(0, len(jobs) + 1, 2)
+        return [page(), *(page(offset=at, jobs=jobs[at : at + 2], last=at == offsets[-1]) for at in offsets)]
+
+    def _advance(self, leased: LeasedExecution, handler: Handler, response: Any) -> None:
+        try:
+            request = handler.send(response)
+        except StopIteration as stop:
+            # The delay lets a wake-up overtake the report.
+            self._soon(self._rng.choice((0, 300)) * MILLISECOND_US, partial(self._leave, leased, stop.value))
+        else:
+            self._request(leased, handler, request)
+
+    def _request(self, leased: LeasedExecution, handler: Handler, request: Message) -> None:
+        """Repeats a call until its outcome is known. Sometimes a copy follows late, even after the lease has ended."""
+        if leased.is_over:
+            return
+
+        def on_response(found: CallResult) -> None:
+            if found.response is not None:
+                self._advance(leased, handler, found.response)
+            elif found.error is None or found.error.code.name in _UNKNOWN_OUTCOMES:
+                self._soon(200 * MILLISECOND_US, partial(self._request, leased, handler, request))
+            elif isinstance(found.error, LeaseOver | JobStateForbids):
+                self._leave(leased, "fails")
+            else:
+                raise Violation(f"a call of execution {leased.execution} was refused: {found.error!r}")
+
+        call = partial(self._handler_calls.call, request.DESCRIPTOR.name.removesuffix("Request"), request)
+        call(on_response)
+        if self._rng.random() < 0.2:
+            self._soon(self._rng.choice((1, 30, 200, 1_000)) * MILLISECOND_US, partial(call, lambda _: None))
+
+    def _leave(self, leased: LeasedExecution, how: str) -> None:
+        if leased.is_over:
+            return
+        result = Result(leased, how == "returns", self._wall_ms, self._cluster_ms())
+        if how == "suspends":
+            result.snoozes, result.retry_after_ms, result.error_class = True, 1, WAITING_CLASS
+        self._end_run(leased, succeeded=result.succeeded, snoozed=result.snoozes)
+        self._report_soon(result)
+
+
+class TreeClient(SimClient):
+    """Creates one root after another, and acts on its newest ones."""
+
+    def __init__(self, number: int, *, watch: TreeWatch, **parts: Any) -> None:
+        super().__init__(number, **parts)
+        self._watch = watch
+        self._roots: list[int] = []
+
+    async def _run(self) -> None:
+        choices = (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root)
+        while self.is_open:
+            await asyncio.sleep(self._rng.uniform(0.05, 1.5))
+            try:
+                await (self._rng.choice(choices) if self._roots else self._create_root)()
+            except NoResponse:
+                self._ledger.count("calls given up")
+            except RaftschedError as error:
+                # The root may have ended or expired. The reference model checks when exactly calls are refused.
+                if error.code.name not in ("FAILED_PRECONDITION", "NOT_FOUND"):
+                    raise
+                self._ledger.count(error.reason)
+        self.has_ended = True
+
+    async def _create_root(self) -> None:
+        self._requests += 1
+        request = job_pb2.CreateJobRequest(
+            job=_job(PARENT, Origin(), self._rng), request_id=f"{self.number}-{self._requests}"
+        )
+        self._roots.append((await self._call("create", request)).job.id)
+
+    async def _signal_root(self) -> None:
+        root = self._rng.choice(self._roots[-2:])
+        await self._call("SignalJob", child_pb2.SignalJobRequest(id=root, signal=SIGNAL, value=b"%d" % root))
+        self._watch.signalled.add(root)
+
+    async def _cancel_root(self) -> None:
+        response = await self._call("cancel", job_pb2.CancelJobRequest(id=self._roots[-1]))
+        self._watch.cancelled.setdefault(self._roots[-1], response.index)
+        self._ledger.count("cancelled trees")
+
+    async def _replay_root(self) -> None:
+        found = await self._call("dead_letters", execution_pb2.ListDeadLettersRequest(read={"linearizable": True}))
+        if ids := [one.execution.id for one in found.dead_letters if one.execution.job_id in self._roots]:
+            await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=[self._rng.choice(ids)]))
+            self._ledger.count("replayed trees")

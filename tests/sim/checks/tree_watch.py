@@ -1,0 +1,121 @@
+"""Checks trees of jobs: no child is made twice, no wake-up is lost, and a cancel stops all descendants.
+
+The trees are rebuilt from payloads and execution rows. The cluster's own records and counts of families are not used.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.machine import TOKEN_POSITION_BITS, Machine
+from raftsched.store import keys, rows
+from raftsched.v1 import child_pb2
+from tests.sim.checks.accounting import OVER
+from tests.sim.checks.final_checks import StateView
+from tests.sim.checks.ledger import Ledger
+from tests.sim.world.timeline import Violation
+
+CHECK_EVERY_MS = 500
+
+
+class Origin(NamedTuple):
+    """The payload of a job in a tree. A root has only zeros."""
+
+    depth: int = 0
+    parent: int = 0
+    spawn: int = 0
+    # The token of the attempt that has uploaded the list, the list's length, and the job's place in it.
+    token: int = 0
+    size: int = 0
+    position: int = 0
+
+    @classmethod
+    def parse(cls, payload: str) -> "Origin":
+        return cls(*map(int, payload.split()))
+
+    def payload(self) -> bytes:
+        return " ".join(map(str, self)).encode()
+
+
+class TreeWatch:
+    """Compares what clients and handlers were told with the state. Raises Violation."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        # By (execution, token): the wait that had the outcome SUSPEND.
+        self.waits: dict[tuple[int, int], child_pb2.CheckWaitRequest] = {}
+        # By (parent job, spawn): the sizes that handlers were told.
+        self.sizes: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
+        # The jobs whose signal is confirmed, and the log index of each job's confirmed cancel.
+        self.signalled: set[int] = set()
+        self.cancelled: dict[int, int] = {}
+        self._origins: dict[int, Origin] = {}
+        self._children: defaultdict[int, list[int]] = defaultdict(list)
+        self._checked_ms = 0
+
+    def entry_applied(self, machine: Machine, _entry: bytes) -> None:
+        """Checks now and then, but not while timers are due: those may still create children and wake parents."""
+        deadline_ms = machine.next_deadline_ms()
+        is_idle = deadline_ms is None or deadline_ms > machine.now_ms
+        if is_idle and machine.now_ms >= self._checked_ms + CHECK_EVERY_MS:
+            self._checked_ms = machine.now_ms
+            self._check(StateView(machine, machine._store))
+
+    def check_finally(self, view: StateView) -> str:
+        """Returns a summary."""
+        self._check(view)
+        executions = self._ledger.archive.executions | view.executions()
+        for token, execution in sorted(self._ledger.granted):
+            for ancestor in self._ancestors(executions[execution].job):
+                if ancestor in self.cancelled and token >> TOKEN_POSITION_BITS > self.cancelled[ancestor]:
+                    raise Violation(f"execution {execution} was leased after the cancel of its ancestor {ancestor}")
+        return f"{len(self._origins)} jobs in trees"
+
+    def _ancestors(self, job: int) -> Iterator[int]:
+        while job := self._origins[job].parent:
+            yield job
+
+    def _check(self, view: StateView) -> None:
+        archive = self._ledger.archive
+        payloads = {keys.unpack_id(key): value.decode() for key, value in view.table("payloads")} | archive.payloads
+        for job in sorted(payloads.keys() - self._origins.keys()):
+            self._origins[job] = Origin.parse(payloads[job])
+            self._children[self._origins[job].parent].append(job)
+        self._check_lists()
+        executions = dict(sorted((archive.executions | view.executions()).items()))
+        jobs = archive.jobs | view.jobs()
+        states = {job: ExecutionState.CANCELLED for job, row in jobs.items() if row.state == rows.JOB_CANCELLED}
+        states |= {row.job: row.status for row in executions.values()}
+        for number, row in executions.items():
+            children = {child: states.get(child) for child in self._children[row.job]}
+            if row.status == ExecutionState.SUCCEEDED and not OVER.issuperset(children.values()):
+                raise Violation(f"execution {number} has succeeded before its children ended: {children}")
+            if row.status not in OVER and children.keys() & archive.jobs.keys():
+                raise Violation(f"retention has removed a child of the unfinished execution {number}")
+            if row.status == ExecutionState.SNOOZED and self._is_wait_over(number, row, children):
+                raise Violation(f"a wake-up is lost: execution {number} still waits, with the children {children}")
+
+    def _check_lists(self) -> None:
+        lists: defaultdict[tuple[int, int], list[Origin]] = defaultdict(list)
+        for origin in self._origins.values():
+            if origin.parent:
+                lists[origin.parent, origin.spawn].append(origin)
+        for spawn in sorted({*lists, *self.sizes}):
+            made = lists[spawn]
+            if len({origin.position for origin in made}) < len(made):
+                raise Violation(f"a child is made twice: {made}")
+            if made and made != [made[0]._replace(position=position) for position in range(made[0].size)]:
+                raise Violation(f"the children are not those of one whole list: {made}")
+            if self.sizes[spawn] - {len(made)}:
+                raise Violation(f"(job, spawn) {spawn} has {len(made)} children, not {self.sizes[spawn]}")
+
+    def _is_wait_over(self, number: int, row: rows.ExecutionRow, children: dict[int, int | None]) -> bool:
+        wait = self.waits.get((number, row.token))
+        if wait is None:
+            # The handler has returned.
+            return OVER.issuperset(children.values())
+        if wait.signal:
+            return row.job in self.signalled
+        states = {state for child, state in children.items() if self._origins[child].spawn == wait.through_spawn}
+        return states <= OVER or (wait.fail_fast and bool(states & OVER - {ExecutionState.SUCCEEDED}))

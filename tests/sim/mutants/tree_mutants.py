@@ -1,0 +1,29 @@
+"""Mutants of the rules for children. The simulator and the reference model both run them."""
+
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest import mock
+
+from raftsched.state.rules.children import cancelling, waiting
+from raftsched.store.executions import families
+
+
+def forgets_an_early_wake_up() -> AbstractContextManager[Any]:
+    """A parent stays suspended if its wait ended between CheckWait and the worker's report."""
+    snooze = waiting.snooze
+
+    def without_recheck(*arguments: Any) -> None:
+        with mock.patch.object(families, "recheck_later", return_value=None):
+            snooze(*arguments)
+
+    return mock.patch.object(waiting, "snooze", without_recheck)
+
+
+def forgets_the_key_of_a_spawn() -> AbstractContextManager[Any]:
+    """A repeated call or a later attempt creates its list again."""
+    return mock.patch.object(families, "spawn_of_key", return_value=None)
+
+
+def leases_below_a_cancel() -> AbstractContextManager[Any]:
+    """A descendant can be leased until the steps of the cancel reach it."""
+    return mock.patch.object(cancelling, "are_cancelled", return_value=False)

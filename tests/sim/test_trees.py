@@ -1,0 +1,48 @@
+"""Trees of jobs pass their checks under faults, and the checks detect mutants."""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import replace
+
+import pytest
+
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.mutants import tree_mutants
+from tests.sim.runner import for_trees
+from tests.sim.simulation import Settings, simulate
+from tests.sim.world.timeline import Violation
+
+SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"), every_s=(0.5, 3.0)), has_trees=True)
+
+
+def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
+    summary = simulate(1, settings=SETTINGS).summary
+    assert all(event in summary for event in ("interrupted uploads", "SUSPEND", "DONE"))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_trees_survive_all_faults(seed: int) -> None:
+    simulate(seed, settings=for_trees(Settings.drawn(seed, fault_s=45.0)))
+
+
+@pytest.mark.parametrize(
+    ("mutant", "violation"),
+    [
+        (tree_mutants.forgets_an_early_wake_up, "a wake-up is lost"),
+        (tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice"),
+        pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", marks=pytest.mark.soak),
+    ],
+)
+def test_a_mutant_is_detected(mutant: Callable[[], AbstractContextManager[object]], violation: str) -> None:
+    others = []
+    # Odd seeds work through trees in small steps.
+    for seed in range(1, 24, 2):
+        try:
+            with mutant():
+                simulate(seed, settings=replace(SETTINGS, fault_s=12.0, clients=2, plan=FaultPlan(())))
+        except Violation as error:
+            if violation in str(error):
+                return
+            others.append(str(error).splitlines()[0])
+    pytest.fail(f"not noticed; other violations: {others}")
