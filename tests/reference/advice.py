@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
-from tests.reference.jobs import MINUTE_MS, Execution, Job
+from tests.reference.jobs import MINUTE_MS, SUSPENDED, Execution, Job
 from tests.reference.world import Step, World
 
 # A backlog has many identical jobs, so a sample is enough.
@@ -37,6 +37,10 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "BACKOFF": lambda one: one.state == "WAITING" and one.failures > 0 and not one.is_released,
     "SNOOZED": lambda one: one.state == "WAITING" and one.is_released,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",
+    "LIMIT_FULL": lambda one: one.state == "WAITING" and bool(one.spec.tenant),
+    "CONCURRENCY_KEY_TAKEN": lambda one: one.state == "WAITING" and bool(one.spec.concurrency_key),
+    "WAITS_FOR_CHILDREN": lambda one: one.state in SUSPENDED and bool(one.family.unfinished),
+    "WAITS_FOR_SIGNAL": lambda one: one.state == "SUSPENDED" and bool(one.family.wait.signal),
 }
 
 

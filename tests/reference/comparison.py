@@ -79,6 +79,7 @@ def _of_job(world: World, job: Job) -> str | None:
     pairs = {
         "state": (real.state, real.state if is_retiring else job.state),
         "namespace": (real.namespace, spec.namespace),
+        "tenant": (real.tenant, spec.tenant),
         "upstreams": (sorted(real.depends_on), sorted(one.id for one in job.upstreams)),
         "settings": (
             (
@@ -115,6 +116,8 @@ def _of_executions(world: World, job: Job) -> str | None:
         if not one.id:
             return f"has not started its execution for {one.time_ms // 1000 % 3600} s past the hour"
         state = _STATES.get(real[one.id].state, real[one.id].state) if one.id in real else "gone"
+        if one.id in real and (waiting := real[one.id].waiting):
+            state = "RETURNED" if waiting.returned else "SUSPENDED"
         if state != one.state and not one.is_removed:
             return f"has execution {one.id} {state}, not {one.state}"
     return None
@@ -134,6 +137,7 @@ def _follow_retention(world: World) -> None:
     for job in present:
         for one in job.executions:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
+            is_kept |= job.is_needed and one is job.executions[-1]
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
             # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
@@ -143,7 +147,7 @@ def _follow_retention(world: World) -> None:
         )
         is_dead |= job.state == "NOT_NEEDED" and not job.recurs
         is_over = (job.is_cancelled or job.has_fired or is_dead) and all(one.is_removed for one in job.executions)
-        job.is_gone = is_over and job.id not in world.seen.jobs
+        job.is_gone = is_over and not job.is_needed and job.id not in world.seen.jobs
 
 
 def _rule_of(step: Step, job: Job, difference: str) -> int:
@@ -152,6 +156,8 @@ def _rule_of(step: Step, job: Job, difference: str) -> int:
         return 2
     if has_started and job in step.targets and (job.is_cancelled or step.ends):
         return 1
+    if job.parent or any(one.family.spawns or one.family.wait for one in job.executions):
+        return 12
     if job.is_retired:
         return 7
     if has_started and job.is_paused:

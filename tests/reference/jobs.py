@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
 
 from raftsched.client import JobSpec
 
@@ -9,6 +10,8 @@ MINUTE_MS = 60_000
 # The key of the only occurrence of a job that runs once.
 ONCE = 0
 ENDS = {"SUCCEEDED": "succeeded", "DEAD_LETTER": "failed", "CANCELLED": "skipped"}
+# The states of an execution in a wait, and of one whose handler has returned before its children ended.
+SUSPENDED = ("SUSPENDED", "RETURNED")
 
 
 def ms(value: datetime | timedelta) -> int:
@@ -36,6 +39,80 @@ class Backfill:
     state: str = "RUNNING"
 
 
+class Wait(NamedTuple):
+    """The fields of CheckWaitRequest that identify a wait."""
+
+    after_spawn: int = 0
+    through_spawn: int = 0
+    fail_fast: bool = False
+    signal: str = ""
+    repeat: int = 0
+
+
+@dataclass(eq=False)
+class Upload:
+    token: int
+    number: int
+    specs: list[JobSpec]
+    # For each child that has been sent, the time of its page. Its delay counts from then.
+    sent_ms: list[int] = field(default_factory=list)
+
+    @property
+    def sent(self) -> int:
+        return len(self.sent_ms)
+
+
+@dataclass(eq=False)
+class Spawn:
+    number: int
+    children: list["Job"] = field(default_factory=list)
+    is_cancelled: bool = False
+
+    @property
+    def failed(self) -> list["Job"]:
+        return [child for child in self.children if child.state in ("DEAD_LETTER", "CANCELLED")]
+
+
+@dataclass(eq=False)
+class Family:
+    """What an execution has spawned and waited for. Its replay takes it over."""
+
+    spawns: dict[str, Spawn] = field(default_factory=dict)
+    is_cancelled: bool = False
+    # The execution has sent a page, or has met a wait that was not over.
+    has_begun: bool = False
+    # The last wait that had the outcome SUSPEND, and its deadline.
+    wait: Wait | None = None
+    deadline_ms: int | None = None
+    timed_out: set[Wait] = field(default_factory=set)
+    # The failed children that a wait has reported.
+    shown: set["Job"] = field(default_factory=set)
+    signals: dict[str, bytes] = field(default_factory=dict)
+    # The handler's side: its newest upload for each key, and the timeout that it gives each wait.
+    uploads: dict[str, Upload] = field(default_factory=dict)
+    timeouts_ms: dict[Wait, int | None] = field(default_factory=dict)
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the execution counts as a parent, which a cancel stops even while it runs."""
+        return self.has_begun or bool(self.signals)
+
+    @property
+    def children(self) -> list["Job"]:
+        return [child for spawn in self.spawns.values() for child in spawn.children]
+
+    @property
+    def unfinished(self) -> list["Job"]:
+        return [child for child in self.children if child.state not in ENDS]
+
+    @property
+    def unshown_failures(self) -> set["Job"]:
+        return {child for one in self.spawns.values() if not one.is_cancelled for child in one.failed} - self.shown
+
+    def covered(self, wait: Wait) -> list[Spawn]:
+        return [] if wait.signal else [*self.spawns.values()][wait.after_spawn : wait.through_spawn or None]
+
+
 @dataclass(eq=False)
 class Execution:
     job: "Job"
@@ -56,7 +133,7 @@ class Execution:
     id: int = 0
     # Its position among all executions, in the order of their starts.
     number: int = 0
-    # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
+    # WAITING (for a worker or a retry), RUNNING, one of SUSPENDED, or a key of ENDS.
     state: str = "WAITING"
     # The number of its leases, and of the failures among them. Only failures count towards `max_attempts`.
     attempts: int = 0
@@ -69,6 +146,25 @@ class Execution:
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False
+    family: Family = field(default_factory=Family)
+    # A wait under its newest lease had the outcome SUSPEND.
+    must_suspend: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it is unfinished, or is a dead letter that is neither replayed nor discarded."""
+        is_unresolved = self.state == "DEAD_LETTER" and not (self.is_resolved or self.job.is_gone)
+        return is_unresolved or self.state not in ENDS
+
+    @property
+    def refuses_replay(self) -> bool:
+        spawns = self.job.parent.family.spawns.values() if self.job.ancestors else ()
+        is_cut_off = any(spawn.is_cancelled and self.job in spawn.children for spawn in spawns)
+        return self.job.is_cancelled or self.family.is_cancelled or is_cut_off
+
+    @property
+    def signals(self) -> dict[str, bytes]:
+        return self.family.signals if self.job.recurs else self.job.signals
 
 
 @dataclass(eq=False)
@@ -123,6 +219,9 @@ class Job:
     overflow: set[int] = field(default_factory=set)
     # By occurrence: the upstreams that will not run for it, and whether each had ended permanently by then.
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
+    # The execution that has spawned it, or that execution's replay.
+    parent: Execution | None = None
+    signals: dict[str, bytes] = field(default_factory=dict)
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
@@ -173,6 +272,25 @@ class Job:
     @property
     def is_running(self) -> bool:
         return any(one.state == "RUNNING" for one in self.executions)
+
+    @property
+    def is_finished(self) -> bool:
+        return (self.has_fired or self.state == "COMPLETED") and not (self.unfinished or self.has_backlog)
+
+    @property
+    def refuses_cancel(self) -> bool:
+        """Whether a handler runs that is no parent."""
+        return any(one.state == "RUNNING" and not one.family.is_used for one in self.executions)
+
+    @property
+    def ancestors(self) -> list[Execution]:
+        parent = self.parent
+        return [parent, *parent.job.ancestors] if parent and not (parent.is_removed or parent.job.is_gone) else []
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether its parent may still read its outcome."""
+        return self.parent is not None and self.parent.is_open
 
     @property
     def has_fired(self) -> bool:

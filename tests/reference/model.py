@@ -1,4 +1,4 @@
-"""The reference model of jobs and executions, written from the manual. `deployments.py` adds names and workflows.
+"""The reference model of jobs and executions, written from the manual. `deployments.py` and `trees.py` extend it.
 
 Each method specifies the effect of one call. A method returns False if the call must be refused.
 """
@@ -147,9 +147,7 @@ class Model:
 
     def cancel(self, job: Job) -> bool:
         if not job.is_cancelled:
-            if job.is_running or (
-                (job.has_fired or job.state == "COMPLETED") and not (job.unfinished or job.has_backlog)
-            ):
+            if job.refuses_cancel or job.is_finished:
                 return False
             self.stop(job)
             job.is_cancelled = True
@@ -242,7 +240,7 @@ class Model:
     def cancel_execution(self, execution: Execution) -> bool:
         if execution.state == "RUNNING":
             execution.is_cancel_requested = True
-        elif execution.state == "WAITING":
+        elif execution.state not in ENDS:
             self._end(execution, "CANCELLED")
         return execution.state in ("RUNNING", "CANCELLED")
 
@@ -257,7 +255,7 @@ class Model:
         return fired
 
     def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
-        if execution.job.is_cancelled:
+        if execution.refuses_replay:
             return False
         execution.is_resolved = True
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)

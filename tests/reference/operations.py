@@ -11,7 +11,7 @@ from functools import partial
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns
-from tests.reference import comparison, rules
+from tests.reference import comparison, rules, tree_calls
 from tests.reference.deployments import Key, Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.node import READY_ENOUGH
@@ -30,7 +30,8 @@ _EVENTS = {
 
 
 def create_job(world: World, step: Step) -> None:
-    specs, upstreams = Specs(step.rng, world.features), [job for job in _jobs(world, step) if not job.is_error_step]
+    specs = Specs(step.rng, world.features)
+    upstreams = [job for job in _jobs(world, step) if not (job.is_error_step or job.parent)]
     upstreams = step.rng.sample(upstreams, min(len(upstreams), step.rng.randint(0, 2)))
     if upstreams:
         spec = specs.downstream([job.id for job in upstreams], recurs=any(job.recurs for job in upstreams))
@@ -173,6 +174,10 @@ def change_jobs(world: World, step: Step) -> None:
     else:
         matches = _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))
         keys = {job: job.id for job in reversed(_jobs(world, step)) if matches(job, job.spec.handler)}
+        if verb == "cancel":
+            # It takes only unfinished jobs, and leaves descendants to the cancel of their ancestor.
+            above = {one for job in keys for one in job.unfinished}
+            keys = {job: job.id for job in keys if not job.is_finished and above.isdisjoint(job.ancestors)}
     step.targets = [*keys]
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.rule_for_missing, step.targets), default=0)
@@ -193,9 +198,12 @@ def _in_cluster_order(world: World, jobs: list[Job], verb: str, *, suppresses_wo
             entries.setdefault(event.job_id, (event.index, len(entries)))
     comparison.follow_order(world, world.peek())
     jobs = sorted(jobs, key=lambda job: entries.get(job.id, (0, 0)))
+    if verb == "cancel" and not suppresses_workflows:
+        # The command line cancels children last.
+        jobs.sort(key=lambda job: job.id if job.parent else 0)
     for job, following in zip(jobs, [*jobs[1:], None], strict=False):
         yield job
-        if following and job.id in entries and entries[job.id][0] < entries[following.id][0]:
+        if following and job.id in entries and entries[job.id][0] != entries.get(following.id, (0,))[0]:
             is_within = verb in ("cancel", "delete") and suppresses_workflows and 0 < job.workflow == following.workflow
             model.spared = model.steps(job.workflow) if is_within else []
             model.propagate_all()
@@ -221,7 +229,7 @@ def _change_job(world: World, step: Step, verb: str, job: Job, key: int | str) -
     """
     earlier = world.model.predecessors((step.namespace, key)) if step.ends else []
     step.targets, step.rule = step.targets + earlier, 7 if earlier else step.rule
-    if (step.ends and job.is_running) or any(one.is_running for one in earlier):
+    if (step.ends and job.refuses_cancel) or any(one.refuses_cancel for one in earlier):
         return False
     return any([getattr(world.model, verb)(job), *map(world.model.cancel, reversed(earlier))])
 
@@ -321,6 +329,8 @@ def change_executions(world: World, step: Step) -> None:
     """Replays, discards or cancels: by id, several ids, or a filter."""
     verb = step.rng.choice(("replay", "replay", "replay", "discard", "cancel_execution", "cancel_execution"))
     step.ends = verb == "cancel_execution"
+    if step.ends and "few roots" in world.features and step.rng.random() < 0.7:
+        return
     found = [
         one
         for one in world.model.executions()
@@ -339,6 +349,7 @@ def change_executions(world: World, step: Step) -> None:
         }[verb]
         matches = _by_filter(world, step, command, kind, **settings)
         chosen = [one for one in found if matches(one.job, one.spec.handler)]
+        chosen = [one for one in chosen if not step.ends or {*chosen}.isdisjoint(one.job.ancestors)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         had_due = bool(world.model.due())
         comparison.follow_order(world, world.peek())
@@ -364,7 +375,7 @@ def change_executions(world: World, step: Step) -> None:
         chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
         ids = [one.id for one in chosen]
         step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}{_flags(settings)}"
-        is_possible = verb != "replay" or not any(one.job.is_cancelled for one in chosen)
+        is_possible = verb != "replay" or not any(one.refuses_replay for one in chosen)
         step.is_audited = is_possible and not chosen[0].is_cancel_requested
         if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids, **settings), is_possible, 0):
             for one in chosen:
@@ -377,19 +388,43 @@ def change_executions(world: World, step: Step) -> None:
 
 def work(world: World, step: Step) -> None:
     """Leases executions, and usually reports their outcome at once."""
-    leased = world.node.lease(world.session, limit=step.rng.choice((1, 2, 4, 8)))
-    if leased.executions:
+    taken = _lease(world, step, step.rng.choice((1, 2, 4, 8)))
+    if taken and step.rng.random() < 0.75:
+        _report(world, step, taken)
+
+
+def _lease(world: World, step: Step, limit: int) -> list[Execution]:
+    leased = world.node.lease(world.session, limit=limit)
+    by_id = {one.id: one for one in world.model.executions()}
+    taken = [by_id[number] for number in leased.executions]
+    if taken:
         step.text = f"lease {[*leased.executions]} of jobs {[*leased.jobs]}"
         world.node.started(leased)
         world.tokens |= dict.fromkeys(leased.executions, leased.token)
-        by_id = {one.id: one for one in world.model.executions()}
-        taken = [by_id[number] for number in leased.executions]
         rules.check_input(world, leased, taken)
-        rules.check_round_robin(world, taken)
+        if "limits" not in world.features:
+            rules.check_round_robin(world, taken)
         for one in taken:
             world.model.lease(one)
-        if step.rng.random() < 0.75:
-            _report(world, step, taken)
+    if "limits" in world.features:
+        rules.check_limits(world, taken, limit)
+    return taken
+
+
+def work_as_parent(world: World, step: Step) -> None:
+    """Lets a handler spawn, cancel and wait. Other steps may come before its report."""
+    rng = step.rng
+    running = [one for one in world.model.executions() if one.state == "RUNNING" and not one.must_suspend]
+    if not (found := running if running and rng.random() < 0.5 else _lease(world, step, 1)):
+        return
+    parent = rng.choice(found)
+    step.text = step.text or f"continue {parent.id} of {parent.job}"
+    step.namespace = parent.job.spec.namespace
+    for call, chance in ((tree_calls.spawn, 0.75), (tree_calls.cancel_children, 0.08), (tree_calls.wait, 0.6)):
+        if rng.random() < chance:
+            call(world, step, parent)
+    if rng.random() < 0.7:
+        _report(world, step, [parent])
 
 
 def finish(world: World, step: Step) -> None:
@@ -401,6 +436,9 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
     failures = ("failure", "permanent failure") if "failures" in world.features else ()
     releases = ("release",) if "releases" in world.features else ()
     outcome, now_ms = step.rng.choice(("success", "success", "success", *failures, *releases)), world.node.now_ms
+    # A failure stands in for an attempt that ends before it can report its wait.
+    if executions[0].must_suspend and outcome != "failure":
+        outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
     ids, token = [one.id for one in executions], world.tokens[executions[0].id]
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
@@ -416,9 +454,9 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
         block.result_encodings = bytes(number % 3 for number in ids)
     for number in ids if outcome != "success" else ():
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
-        if outcome == "release":
+        if outcome in ("release", "wait"):
             failure.snooze, failure.retry_after_ms = True, 1
-            failure.error_classes.append("raftsched.Shutdown")
+            failure.error_classes.append("raftsched.Waiting" if outcome == "wait" else "raftsched.Shutdown")
         else:
             failure.error, failure.permanent = "no such host", outcome == "permanent failure"
     world.node.apply(command)
@@ -512,7 +550,18 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     change_with_bad_filter: (1, "job commands"),
     change_executions: (10, None),
     work: (25, None),
+    work_as_parent: (25, "trees"),
+    tree_calls.send_signal: (5, "trees"),
+    tree_calls.misuse_tree: (2, "trees"),
     finish: (8, None),
     wait: (8, None),
     remove_history: (4, "retention"),
+}
+# The weights that differ with the feature "few roots", while anything is unfinished. New roots would otherwise take
+# most leases, and few trees would reach their end.
+WITH_FEW_ROOTS: dict[Operation, float] = {
+    **dict.fromkeys((create_job, create_backlog, create_workflow, deploy, trigger_job, backfill_job), 0.3),
+    change_jobs: 4,
+    change_workflow: 1,
+    wait: 3,
 }

@@ -10,9 +10,9 @@ from itertools import takewhile
 
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
-from tests.reference import advice
-from tests.reference.jobs import MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
-from tests.reference.specs import SECRET
+from tests.reference import advice, tree_calls
+from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
+from tests.reference.specs import SECRET, TENANT_LIMIT
 from tests.reference.world import RuleBroken, Step, World, attempt
 
 RULES = {
@@ -28,6 +28,8 @@ RULES = {
     9: "An execution gets the right payload and progress, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
     11: "Nothing remains once everything has ended and all retention has passed.",
+    12: "A spawn makes one list of children, a wait ends when it is over, and a cancel reaches the whole tree.",
+    13: "Concurrency limits count running executions, and no others.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -85,6 +87,24 @@ def check_round_robin(world: World, taken: list[Execution]) -> None:
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
             raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")
+
+
+def check_limits(world: World, taken: list[Execution], asked: int) -> None:
+    """Checks rule 13 after a lease: it has exceeded no limit, and has left out only what a limit forbids."""
+    executions = world.model.executions()
+
+    def is_blocked(one: Execution) -> bool:
+        others = [other.spec for other in executions if other.state == "RUNNING" and other is not one]
+        is_key_taken = any(spec.concurrency_key and spec.namespace == one.spec.namespace for spec in others)
+        is_tenant_full = sum(bool(spec.tenant) for spec in others) >= TENANT_LIMIT
+        return bool((one.spec.concurrency_key and is_key_taken) or (one.spec.tenant and is_tenant_full))
+
+    for one in filter(is_blocked, taken):
+        raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
+    for one in executions if len(taken) < asked else ():
+        is_ready = one.state == "WAITING" and world.seen.executions[one.id].state == "PENDING"
+        if is_ready and not is_blocked(one) and (one.deadline_ms is None or one.deadline_ms > world.model.now_ms):
+            raise RuleBroken(13, f"execution {one.id} was not leased, though no limit is reached")
 
 
 # --- checks after a step ---
@@ -223,7 +243,7 @@ def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:
             needed = {end for job, end in ends.items() if not (job.is_error_step and end is None)}
             if run.state == "SUCCEEDED" and needed != {"SUCCEEDED"}:
                 yield f"{said}, but its steps ended as: {ends}"
-            is_open = any(end in ("WAITING", "RUNNING") or _may_start(job, time_ms) for job, end in ends.items())
+            is_open = any(end not in (None, *ENDS) or _may_start(job, time_ms) for job, end in ends.items())
             if run.state in ("RUNNING", "WAITING", "PAUSED") and not is_open:
                 yield f"{said}, but nothing more can start in it: {ends}"
 
@@ -287,4 +307,5 @@ THEN: dict[Check, int] = {
     backlog_counts: 8,
     advice.why_is_true_and_useful: 10,
     past_ticks_are_explained: 10,
+    tree_calls.trees_are_shown: 12,
 }

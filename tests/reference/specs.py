@@ -31,6 +31,7 @@ WORKFLOW_NAMES = ("etl", "sync")
 # A job name that moves between the steps of all workflows. With only one, two workflows never have to swap names.
 _MOVING_NAME = "load"
 CALENDAR = "closed"
+TENANT, TENANT_LIMIT = "acme", 2
 _RULES = [rule for rule in DependencyRule if rule != DependencyRule.UNSPECIFIED]
 _OVERLAPS = [policy for policy in OverlapPolicy if policy != OverlapPolicy.UNSPECIFIED]
 _CATCH_UPS = [policy for policy in CatchUpPolicy if policy != CatchUpPolicy.UNSPECIFIED]
@@ -64,6 +65,10 @@ class Specs:
             start_deadline=self._deadline(),
             max_runs=rng.randint(1, 3) if name and self._draws("max_runs") else 0,
         )
+
+    def child(self) -> JobSpec:
+        spec = self.root(recurs=False)
+        return self._rng.choice((spec, replace(spec, labels={})))
 
     def downstream(
         self, upstreams: list[Any], *, recurs: bool, name: str | None = None, is_upstream: bool = False
@@ -145,6 +150,8 @@ class Specs:
             labels={"env": rng.choice(LABELS)},
             retry=RetryPolicy(max_attempts=rng.randint(1, 2), initial_backoff=timedelta(seconds=20)),
             retention=Retention(max_age=timedelta(seconds=1)) if self._draws("retention") else None,
+            **({"tenant": TENANT} if self._draws("limits") else {}),
+            **({"concurrency_key": "printer"} if self._draws("limits") else {}),
             **settings,
         )
 
@@ -200,6 +207,8 @@ def describe(resource: Resource | Node) -> str:
         f"deadline {spec.start_deadline}": spec.start_deadline,
         f"named {spec.name}": spec.name not in (None, resource.name),
         f"max_runs {spec.max_runs}": spec.max_runs,
+        "tenant": spec.tenant,
+        "concurrency key": spec.concurrency_key,
         "kept 1 s": spec.retention,
     }
     return f"{resource.name or 'job'}({', '.join(parts + [text for text, is_set in optional.items() if is_set])})"

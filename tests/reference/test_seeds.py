@@ -1,6 +1,8 @@
 """The product agrees with its reference model for a few seeds, and a mutant is detected and reported."""
 
 from collections import Counter
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 
 import pytest
 
@@ -10,18 +12,21 @@ from raftsched.state.scheduler.queues import Queues
 from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.operations import OPERATIONS
+from tests.sim.mutants import tree_mutants
 
 # Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
 # Seed 10 pauses a backfill, and closes a job's next tick. In seed 68, steps overlap that share only a job name.
 # In seed 71, retention keeps a declared job that can never run.
 SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
+# In seed 1052, one command line cancels a parent and its child.
+TREE_SEEDS = (1052,)
 # The first seed that detects the mutant. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 3
 
 
 def test_the_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
-    for seed in SEEDS:
+    for seed in (*SEEDS, *TREE_SEEDS):
         outcome = trial.run(seed)
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
@@ -34,6 +39,22 @@ def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.Monke
     assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
     assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))
     assert all(step in str(fault) for step in fault.steps)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("mutant", "text"),
+    [
+        (tree_mutants.forgets_an_early_wake_up, "SUSPENDED, not WAITING"),
+        (tree_mutants.forgets_the_key_of_a_spawn, "the spawn is (2, "),
+    ],
+)
+def test_a_lost_wake_up_and_a_doubled_spawn_are_detected(
+    mutant: Callable[[], AbstractContextManager[object]], text: str
+) -> None:
+    seeds = [seed for seed in range(trial.FIRST_TREE_SEED, 1_300) if {"trees", "few roots"} <= trial.features_of(seed)]
+    with mutant():
+        assert any(text in fault.text for seed in seeds for fault in trial.run(seed).faults.values())
 
 
 def test_leaks_in_the_store_and_in_memory_are_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.reference import comparison, node, rules
-from tests.reference.operations import OPERATIONS, Operation
+from tests.reference.operations import OPERATIONS, WITH_FEW_ROOTS, Operation
 from tests.reference.world import NAMESPACES, RuleBroken, Step, World
 from tests.unit.state.support import remains
 
@@ -36,6 +36,9 @@ _CHANCES = {
     "backfills": 0.5,
     "calendars": 0.3,
 }
+# Only seeds from FIRST_TREE_SEED on draw these, so that lower seeds keep the cases for which tests have chosen them.
+_TREE_CHANCES = {"trees": 0.6, "limits": 0.3, "few roots": 0.6}
+FIRST_TREE_SEED = 1_000
 _MEMORY = Path("/dev/shm")
 
 
@@ -64,7 +67,8 @@ class Outcome:
 def features_of(seed: int) -> frozenset[str]:
     rng = random.Random(f"features {seed}")
     chosen = [name for pair in _PAIRS for name in rng.choice((pair, pair[:1], pair[1:]))]
-    return frozenset(chosen + [name for name, chance in _CHANCES.items() if rng.random() < chance])
+    chances = _CHANCES | _TREE_CHANCES if seed >= FIRST_TREE_SEED else _CHANCES
+    return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
 def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
@@ -101,6 +105,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
 def _make(world: World, step: Step) -> Operation:
     """Draws operations until one finds something to act on, and returns that operation."""
     weights = {one: weight for one, (weight, feature) in OPERATIONS.items() if feature in (None, *world.features)}
+    if {"trees", "few roots"} <= world.features and any(job.unfinished for job in world.model.present()):
+        weights = {one: WITH_FEW_ROOTS.get(one, weight) for one, weight in weights.items()}
     world.move_clock(world.node.now_ms + 10)
     while not step.text:
         (operation,) = step.rng.choices([*weights], [*weights.values()])

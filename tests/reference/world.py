@@ -5,13 +5,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftsched.client import Event, EventBatch, Execution, Job, RaftschedError, SyncClient
+from raftsched.client import Event, EventBatch, Execution, Job, LimitScope, RaftschedError, SyncClient
 from raftsched.state.queries.feed import FeedFilter, read_batch
-from tests.reference.deployments import Deployments, Resource
+from tests.reference.deployments import Resource
 from tests.reference.jobs import MINUTE_MS
 from tests.reference.jobs import Job as ModelJob
 from tests.reference.node import Wire
-from tests.reference.specs import calendar_of
+from tests.reference.specs import TENANT, TENANT_LIMIT, calendar_of
+from tests.reference.trees import Trees
 
 NAMESPACES = ("default", "staging")
 
@@ -63,7 +64,7 @@ class World:
     def __init__(self, wire: Wire, features: frozenset[str]) -> None:
         self.wire, self.node, self.features = wire, wire.node, features
         self.session = self.node.open()
-        self.model = Deployments(self.node.now_ms)
+        self.model = Trees(self.node.now_ms)
         self.clients: dict[str, SyncClient] = {namespace: wire.client(namespace) for namespace in NAMESPACES}
         self.client = self.clients["default"]
         # The application's file for each namespace.
@@ -80,6 +81,9 @@ class World:
         for namespace in NAMESPACES if "calendars" in features else ():
             self.model.put_calendar(namespace, {self.node.now_ms + minute * MINUTE_MS for minute in (-2, 3)})
             self.clients[namespace].put_calendar(calendar_of(self.model.closed[namespace]))
+            self.newest_record = next(self.client.audit(page_size=1)).id
+        if "limits" in features:
+            self.client.put_limit(LimitScope.TENANT, TENANT, concurrency=TENANT_LIMIT)
             self.newest_record = next(self.client.audit(page_size=1)).id
 
     def move_clock(self, now_ms: int) -> None:

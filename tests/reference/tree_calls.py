@@ -1,0 +1,205 @@
+"""The random calls of ChildService, and the checks of rule 12. `operations.py` draws them."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from google.protobuf.message import Message
+
+from raftsched.client import JobSpec, Parent, Waiting
+from raftsched.client.messages.convert import job_message
+from raftsched.v1 import child_pb2
+from tests.reference.jobs import ENDS, SUSPENDED, Execution, Job, Upload, Wait
+from tests.reference.specs import Specs, describe
+from tests.reference.world import RuleBroken, Step, World, attempt, expect
+
+RULE = 12
+_KEYS = ("", "", "more")
+_SIGNALS = ("paid", "paid", "sent")
+
+# --- handlers ---
+
+
+def spawn(world: World, step: Step, parent: Execution) -> None:
+    """Begins an upload with a new list, or continues one. It may stop early, repeat a page, or send a late one."""
+    rng, family, token = step.rng, parent.family, world.tokens[parent.id]
+    key, specs = rng.choice(_KEYS), Specs(rng, world.features)
+    upload = earlier = family.uploads.get(key)
+    if earlier is None or earlier.token != token or rng.random() < 0.5:
+        children = [specs.child() for _ in range(rng.choice((0, 1, 1, 2, 2, 3)))]
+        number = 1 + max((one.number for one in family.uploads.values() if one.token == token), default=0)
+        upload = family.uploads[key] = Upload(token, number, children)
+    step.text += f", spawn {key!r} [{'; '.join(map(describe, upload.specs))}] from {upload.sent}"
+    while _send_page(world, step, parent, key, upload):
+        if earlier not in (None, upload):
+            late = _page(parent, key, earlier, len(earlier.specs), is_last=True)
+            expect(_call(world, "SpawnChildren", late), False, RULE)
+        if rng.random() < 0.3:
+            step.text += f" interrupted at {upload.sent}"
+            return
+
+
+def _send_page(world: World, step: Step, parent: Execution, key: str, upload: Upload) -> bool:
+    """Returns whether the upload needs another page."""
+    family, end = parent.family, upload.sent + step.rng.randint(1, 3)
+    request = _page(parent, key, upload, end, is_last=end > len(upload.specs))
+    upload.sent_ms += [world.node.now_ms] * len(request.jobs)
+    for _ in range(step.rng.randint(1, 2)):
+        response = _call(world, "SpawnChildren", request)
+        if not expect(response, key in family.spawns or not parent.is_cancel_requested, RULE):
+            return False
+        family.has_begun = True
+        if request.last and key not in family.spawns:
+            ids = [child.job_id for child in world.client.children(parent.id) if child.key == key]
+            _compare("the number of children", len(ids), len(upload.specs))
+            world.model.spawn(parent, key, upload, ids)
+            step.text += f" -> {ids}"
+        made = family.spawns.get(key)
+        _compare("the spawn", (response.spawn, response.count), (made.number, len(made.children)) if made else (0, 0))
+    return key not in family.spawns
+
+
+def _page(parent: Execution, key: str, upload: Upload, end: int, *, is_last: bool) -> Message:
+    return child_pb2.SpawnChildrenRequest(
+        execution_id=parent.id,
+        token=upload.token,
+        key=key,
+        upload=upload.number,
+        offset=upload.sent,
+        jobs=[job_message(spec, "") for spec in upload.specs[upload.sent : end]],
+        last=is_last,
+    )
+
+
+def wait(world: World, step: Step, parent: Execution) -> None:
+    """Usually repeats the execution's last wait, as a handler does that starts again."""
+    rng, family = step.rng, parent.family
+    if family.wait and rng.random() < 0.6:
+        drawn = family.wait
+    elif rng.random() < (0.15 if family.spawns else 0.8):
+        drawn = Wait(signal=rng.choice(_SIGNALS), repeat=rng.randrange(2))
+    else:
+        through = rng.randint(0, len(family.spawns))
+        drawn = Wait(rng.randrange(through or 1), through, fail_fast=rng.random() < 0.4)
+    timeout_ms = family.timeouts_ms.setdefault(drawn, rng.choice((None, None, None, 0, 30_000, 100_000)))
+    timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
+    outcome = world.model.check_wait(parent, drawn, timeout_ms)
+    step.text += f", wait {tuple(drawn)} for {timeout} -> {outcome}"
+    request = child_pb2.CheckWaitRequest(**_lease(world, parent), **drawn._asdict(), timeout=timeout)
+    for _ in range(rng.randint(1, 2)):
+        expect(response := _call(world, "CheckWait", request), True, RULE)
+        _compare("the outcome", child_pb2.WaitOutcome.Name(response.outcome), f"WAIT_OUTCOME_{outcome}")
+        _compare("the value", response.value, parent.signals.get(drawn.signal, b"") if outcome == "DONE" else b"")
+        _compare_counts(parent, response.children, [child for one in family.covered(drawn) for child in one.children])
+
+
+def cancel_children(world: World, step: Step, parent: Execution) -> None:
+    if spawns := [*parent.family.spawns.values()]:
+        chosen = step.rng.choice(spawns)
+        step.text += f", cancel spawn {chosen.number}"
+        request = child_pb2.CancelChildrenRequest(**_lease(world, parent), spawn=chosen.number)
+        expect(_call(world, "CancelChildren", request), True, RULE)
+        world.model.cancel_children(chosen)
+
+
+def _lease(world: World, execution: Execution) -> dict[str, int]:
+    return {"execution_id": execution.id, "token": world.tokens[execution.id]}
+
+
+def _call(world: World, method: str, request: Message) -> Any:
+    """Like `attempt`, for the calls that the SDK makes only inside a handler."""
+    client = world.client
+    return attempt(client._run, client._client._call(lambda stubs: getattr(stubs.children, method), request))
+
+
+# --- users ---
+
+
+def send_signal(world: World, step: Step) -> None:
+    """Signals a job or an execution, preferably one that waits for a signal."""
+    rng, client = step.rng, world.clients[step.namespace]
+    if not (jobs := [job for job in world.model.present() if job.spec.namespace == step.namespace]):
+        return
+    weights = [1 + 20 * any(one.family.wait and one.family.wait.signal for one in job.unfinished) for job in jobs]
+    (job,) = step.targets = rng.choices(jobs, weights)
+    known = job.unfinished or [one for one in job.executions[-1:] if not one.is_removed]
+    execution = rng.choice(known) if known and rng.random() < (0.9 if job.recurs else 0.3) else None
+    name, value = rng.choice(_SIGNALS), rng.choice((b"password-1", b"password-2"))
+    step.text, step.rule = f"signal {name} = {value} to {f'{execution.id} of ' if execution else ''}{job}", RULE
+    is_new = name not in (execution or job).signals
+    response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)
+    if expect(response, world.model.signal(job, execution, name, value), RULE):
+        _compare("whether the signal is new", response, is_new)
+        step.is_audited = is_new
+
+
+def misuse_tree(world: World, step: Step) -> None:
+    """Makes a call that must be refused."""
+    client, calls = world.clients[step.namespace], {}
+    jobs = [job for job in world.model.present() if job.spec.namespace == step.namespace]
+    if children := [job for job in jobs if job.is_needed]:
+        child = step.rng.choice(children)
+        calls[f"depend on {child}"] = client.create_spec, JobSpec("mail", depends_on=[child.id])
+        calls[f"trigger {child}"] = client.trigger, child.id
+        calls[f"delete {child}"] = client.delete, child.id
+    if leased := [one for job in jobs for one in job.unfinished if one.attempts]:
+        one, spec = step.rng.choice(leased), Specs(step.rng, world.features).child()
+        if one.state in SUSPENDED:
+            calls[f"retry {one.id}"] = client.retry_execution, one.id
+        # Without a lease, even a valid child is refused.
+        odd = step.rng.choice(({"name": "child"}, {"namespace": "other"})) if one.state == "RUNNING" else {}
+        page = _page(one, "odd", Upload(world.tokens[one.id], 1, [replace(spec, **odd)]), 1, is_last=True)
+        calls[f"spawn {odd} under {one.id}, which is {one.state}"] = _call, world, "SpawnChildren", page
+    if calls:
+        step.text, step.rule = step.rng.choice([*calls]), RULE
+        expect(attempt(*calls[step.text]), False, RULE)
+
+
+# --- checks ---
+
+
+def trees_are_shown(world: World, step: Step) -> Iterator[str]:
+    """Compares each execution's wait and counts, and the list of one execution's children with their results."""
+    parents = []
+    for one in world.model.executions():
+        real, family = world.seen.executions[one.id], one.family
+        signal = family.wait.signal if one.state == "SUSPENDED" else ""
+        waiting = Waiting(signal=signal, returned=one.state == "RETURNED") if one.state in SUSPENDED else None
+        if real.waiting != waiting:
+            yield f"execution {one.id} shows {real.waiting}, not {waiting}"
+        if family.children and one.is_open:
+            parents.append(one)
+            _compare_counts(one, real.children, family.children)
+    for one in step.rng.sample(parents, min(len(parents), 1)):
+        failed_only = step.rng.random() < 0.3
+        expected = [
+            (key, position, child.id, child.state)
+            for key, made in one.family.spawns.items()
+            for position, child in enumerate(made.children)
+            if child in made.failed or not failed_only
+        ]
+        listed = world.client.children(one.id, failed_only=failed_only, page_size=2)
+        _compare(f"the list of {one.id}", [(it.key, it.position, it.job_id, it.state) for it in listed], expected)
+        for child in one.family.children:
+            link = Parent(job_id=one.job.id, execution_id=one.id)
+            _compare(f"the parent of {child}", world.seen.jobs[child.id].parent, link)
+            if child.state == "SUCCEEDED":
+                result = attempt(world.client.get_result, child.executions[-1].id)
+                if result != b"result of %d" % child.executions[-1].id:
+                    yield f"{child} has the result {result}"
+
+
+def _compare_counts(parent: Execution, counts: Any, children: list[Job]) -> None:
+    ends = Counter(ENDS.get(child.state) for child in children)
+    _compare(
+        f"(total, unfinished, succeeded, failed) of {parent.id}",
+        (counts.total, counts.unfinished, counts.succeeded, counts.failed),
+        (len(children), ends[None], ends["succeeded"], ends["failed"] + ends["skipped"]),
+    )
+
+
+def _compare(what: str, real: object, expected: object) -> None:
+    if real != expected:
+        raise RuleBroken(RULE, f"{what} is {real}, not {expected}")
