@@ -20,8 +20,9 @@ from tests.sim.mutants import tree_mutants
 SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
 # In seed 1052, one command line cancels a parent and its child.
 TREE_SEEDS = (1052,)
-# The first seed that detects the mutant. The search continues from here if the random draws change.
-FIRST_MUTANT_SEED = 3
+# The first seeds that detect the mutants. The search continues from here if the random draws change.
+FIRST_MUTANT_SEED = 20
+FIRST_TREE_MUTANT_SEED = 1_060
 
 
 def test_the_rules_hold_while_every_operation_is_drawn() -> None:
@@ -52,7 +53,7 @@ def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.Monke
 def test_a_lost_wake_up_and_a_doubled_spawn_are_detected(
     mutant: Callable[[], AbstractContextManager[object]], text: str
 ) -> None:
-    seeds = [seed for seed in range(trial.FIRST_TREE_SEED, 1_300) if {"trees", "few roots"} <= trial.features_of(seed)]
+    seeds = [seed for seed in range(FIRST_TREE_MUTANT_SEED, 1_300) if {"trees", "few roots"} <= trial.features_of(seed)]
     with mutant():
         assert any(text in fault.text for seed in seeds for fault in trial.run(seed).faults.values())
 

@@ -12,6 +12,11 @@ from tests.reference.jobs import ENDS, Execution, Family, Job, Spawn, Upload, Wa
 class Trees(Deployments):
     """The model, extended with executions that spawn and wait."""
 
+    def __init__(self, now_ms: int) -> None:
+        super().__init__(now_ms)
+        # The children of replayed parents. They follow after the call, which may replay some of them itself.
+        self._to_replay: list[Job] = []
+
     # --- calls of handlers ---
 
     def spawn(self, parent: Execution, key: str, upload: Upload, ids: list[int]) -> None:
@@ -110,17 +115,18 @@ class Trees(Deployments):
         fresh.family, family.wait, family.timed_out = family, None, set()
         if parent := execution.job.parent:
             parent.family.shown.discard(execution.job)
-        for spawn in family.spawns.values():
-            for child in spawn.children:
-                child.parent = fresh
-                if child.state == "DEAD_LETTER":
-                    self.replay(child.executions[-1], keep_progress=False)
+        for child in family.children:
+            child.parent = fresh
+        self._to_replay += family.children
         return True
 
     # --- consequences ---
 
     def propagate_all(self) -> None:
-        """Also wakes the executions whose waits are over, and ends the returned ones whose children have ended."""
+        """First replays children, wakes the parents whose waits are over, and ends those that have returned."""
+        while self._to_replay:
+            if (child := self._to_replay.pop(0)).state == "DEAD_LETTER":
+                self.replay(child.executions[-1], keep_progress=False)
         while sum(map(self._recheck, self.executions())):
             pass
         super().propagate_all()

@@ -39,13 +39,13 @@ class Origin(NamedTuple):
 
 
 class TreeWatch:
-    """Compares what clients and handlers were told with the state. Raises Violation."""
+    """Compares the responses to clients and handlers with the state. Raises Violation."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         # By (execution, token): the wait that had the outcome SUSPEND.
         self.waits: dict[tuple[int, int], child_pb2.CheckWaitRequest] = {}
-        # By (parent job, spawn): the sizes that handlers were told.
+        # By (parent job, spawn): the sizes that SpawnChildren has returned.
         self.sizes: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
         # The jobs whose signal is confirmed, and the log index of each job's confirmed cancel.
         self.signalled: set[int] = set()
