@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,6 +17,8 @@ const (
 	maxPageJobs = 1000
 	// This leaves room for framing within 1 MiB.
 	maxPageBytes = 1_000_000
+	// A parent that finds the disks nearly full tries again after this time.
+	fullDisksSnooze = 30 * time.Second
 )
 
 // ErrChildUnfinished means that a child's result was read before the child had ended. It is permanent if the handler
@@ -60,6 +63,10 @@ func upload(ctx context.Context, client *Client, page *pb.SpawnChildrenRequest, 
 	send := func() (*pb.SpawnChildrenResponse, error) {
 		response, err := pb.NewChildServiceClient(client).SpawnChildren(ctx, page)
 		page.Offset, page.Jobs, pageBytes = page.Offset+uint32(len(page.Jobs)), nil, 0
+		var typed *Error
+		if errors.As(err, &typed) && typed.Reason == "DISKS_NEARLY_FULL" {
+			return nil, snooze(err, fullDisksSnooze)
+		}
 		return response, permanentIfRefused(err)
 	}
 	if response, err := send(); err != nil || response.Spawn != 0 {

@@ -53,9 +53,9 @@ type call struct {
 }
 
 type waitTarget struct {
-	afterSpawn, throughSpawn uint32
-	failFast                 bool
-	signal                   string
+	throughSpawn uint32
+	failFast     bool
+	signal       string
 }
 
 func (f *flow) locked(action func()) {
@@ -162,13 +162,9 @@ func (e *Execution) wait(ctx context.Context, signal string, options []WaitOptio
 	err = e.inFlow(call{kind: waitCall}, func(f *flow) error {
 		// No other call is in progress, so only the flag for the worker needs the lock.
 		if signal == "" {
-			if f.afterSpawn == f.throughSpawn {
-				// Two zeros would mean all spawns, including those that follow this wait.
-				return nil
-			}
 			request.AfterSpawn, request.ThroughSpawn = f.afterSpawn, f.throughSpawn
 		}
-		target := waitTarget{request.AfterSpawn, request.ThroughSpawn, request.FailFast, signal}
+		target := waitTarget{request.ThroughSpawn, request.FailFast, signal}
 		request.Repeat = f.repeats[target]
 		response, err := pb.NewChildServiceClient(e.client).CheckWait(ctx, request)
 		if err != nil {
@@ -184,10 +180,11 @@ func (e *Execution) wait(ctx context.Context, signal string, options []WaitOptio
 				return fmt.Errorf("%w before the signal %q came", ErrWaitTimeout, signal)
 			}
 			return fmt.Errorf("%w before all children ended", ErrWaitTimeout)
-		case pb.WaitOutcome_WAIT_OUTCOME_DONE:
-			f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
-			value = encoded{response.Value, response.Encoding}
 		}
+		if response.Children.GetUnfinished() == 0 {
+			f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
+		}
+		value = encoded{response.Value, response.Encoding}
 		return nil
 	})
 	return value, err

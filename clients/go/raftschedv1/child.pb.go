@@ -33,7 +33,8 @@ const (
 	WaitOutcome_WAIT_OUTCOME_DONE WaitOutcome = 2
 	// Only with fail_fast: a child has failed. Others may be unfinished.
 	WaitOutcome_WAIT_OUTCOME_CHILD_FAILED WaitOutcome = 3
-	// The timeout came first. This wait keeps that outcome until the execution is replayed.
+	// The timeout has passed, and the wait is not over at this call. So a signal or a child's end still counts if it
+	// comes between the deadline and the call. This wait keeps the outcome until the execution is replayed.
 	WaitOutcome_WAIT_OUTCOME_TIMED_OUT WaitOutcome = 4
 )
 
@@ -248,15 +249,16 @@ type CheckWaitRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Waits for the children of the spawns with after_spawn < number <= through_spawn, or of all spawns if both are 0.
+	// Waits for the children of the spawns with after_spawn < number <= through_spawn. A through_spawn of 0 stands for
+	// the newest spawn. But if the execution has made such a wait before its first spawn, 0 always stands for no spawn.
 	AfterSpawn   uint32 `protobuf:"varint,3,opt,name=after_spawn,json=afterSpawn,proto3" json:"after_spawn,omitempty"`
 	ThroughSpawn uint32 `protobuf:"varint,4,opt,name=through_spawn,json=throughSpawn,proto3" json:"through_spawn,omitempty"`
 	// Also ends the wait when one of those children has failed.
 	FailFast bool `protobuf:"varint,5,opt,name=fail_fast,json=failFast,proto3" json:"fail_fast,omitempty"`
 	// Waits for the signal of this name instead of children. The three fields above must then be unset.
 	Signal string `protobuf:"bytes,6,opt,name=signal,proto3" json:"signal,omitempty"`
-	// The number of earlier waits with the same four fields above, under this lease. Together with those fields it
-	// identifies the wait when the handler starts again.
+	// The number of earlier waits with the same through_spawn, fail_fast and signal, under this lease. Together with
+	// those fields it identifies the wait when the handler starts again.
 	Repeat uint32 `protobuf:"varint,7,opt,name=repeat,proto3" json:"repeat,omitempty"`
 	// Counted from the first call for this wait. Up to 1 year; none when unset. Zero only checks.
 	Timeout       *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`

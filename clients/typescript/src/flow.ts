@@ -5,7 +5,7 @@ import { Children, type Items, pagesOf } from "./children.js";
 import type { NewJob } from "./client.js";
 import { invalid, isRetryable, RaftschedError } from "./errors.js";
 import type { Backend, Execution } from "./execution.js";
-import { PermanentError, Suspended, WaitTimeout } from "./failures.js";
+import { PermanentError, Snooze, Suspended, WaitTimeout } from "./failures.js";
 import { type CheckWaitResponse, ChildService, WaitOutcome } from "./gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "./gen/raftsched/v1/execution_pb.js";
 import { duration } from "./job-options.js";
@@ -13,6 +13,7 @@ import { checkOptions, checkType } from "./options.js";
 import { type Decoder, decodeStored } from "./values.js";
 
 const MAX_STEP_NAME = 150;
+const FULL_DISKS_SNOOZE_MS = 30_000;
 
 export interface WaitOptions {
   /** Throws WaitTimeout this long after the first run reached the wait. 0 only checks. Default: no timeout. */
@@ -44,6 +45,9 @@ export class Flow {
     this.lease = { executionId: execution.id, token: execution.token };
     this.call = (method, request) =>
       backend.call(method, request, { signal: execution.signal }).catch((error) => {
+        if (error instanceof RaftschedError && error.reason === "DISKS_NEARLY_FULL") {
+          throw new Snooze(FULL_DISKS_SNOOZE_MS, error.message);
+        }
         throw permanentIf(status.FAILED_PRECONDITION, error);
       });
   }
@@ -79,10 +83,8 @@ export class Flow {
     return this.#wait(async () => {
       checkOptions(options, { timeoutMs: "a number", failFast: "a boolean" });
       const target = { ...this.#spawns, failFast: options.failFast ?? false };
-      // Two zeros would mean all spawns, including those that follow this wait.
-      if (target.afterSpawn === target.throughSpawn) return;
-      const { outcome } = await this.#check(target, options, "all children ended");
-      if (outcome === WaitOutcome.DONE) this.#spawns.afterSpawn = target.throughSpawn;
+      const { children } = await this.#check(target, options, "all children ended");
+      if (!children?.unfinished) this.#spawns.afterSpawn = target.throughSpawn;
     });
   }
 
@@ -104,7 +106,7 @@ export class Flow {
   }
 
   async #check(target: object, { timeoutMs }: WaitOptions, event: string): Promise<CheckWaitResponse> {
-    const identity = JSON.stringify(target);
+    const identity = JSON.stringify(target, ["throughSpawn", "failFast", "signal"]);
     const repeat = this.#repeats.get(identity) ?? 0;
     // A timeout that is computed from a deadline is negative in a later run.
     const timeout = duration("timeoutMs", timeoutMs && Math.max(timeoutMs, 0));

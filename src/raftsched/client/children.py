@@ -8,17 +8,19 @@ from google.protobuf.message import Message
 
 from raftsched.client.async_client import Client
 from raftsched.client.dedup import BlockingCalls, Calls
-from raftsched.client.errors import ChildFailed, NoResult, RaftschedError, is_refusal, permanent
+from raftsched.client.errors import ChildFailed, DisksNearlyFull, NoResult, RaftschedError, is_refusal, permanent
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.notes import Notes
+from raftsched.client.outcomes import Snooze
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2, job_pb2
 
 R_co = TypeVar("R_co", covariant=True)
 
 _PAGE_SIZE = 1_000
+_FULL_DISKS_SNOOZE_S = 30
 _FAILED_STATES = (job_pb2.JOB_STATE_DEAD_LETTER, job_pb2.JOB_STATE_CANCELLED)
 _decode_untyped = decoder_of(object)
 
@@ -147,6 +149,9 @@ async def call_child_service(calls: Calls, request: Message) -> Any:
     """Calls the method of ChildService that takes this request. A refusal fails the execution permanently."""
     try:
         return await calls.ask(partial(_send, request))
+    except DisksNearlyFull as error:
+        # The parent is accepted work, so it must not use up its attempts until an operator has freed space.
+        raise Snooze(_FULL_DISKS_SNOOZE_S, str(error)) from error
     except RaftschedError as error:
         error.permanent = is_refusal(error)
         raise

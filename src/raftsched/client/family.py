@@ -69,8 +69,8 @@ class Family:
         self._through_spawn = 0
         # `_through_spawn` at the last wait that saw all its children end.
         self._after_spawn = 0
-        # The number of waits that got an outcome, by their serialized request without `repeat` and `timeout`.
-        self._waits: Counter[bytes] = Counter()
+        # The number of waits that got an outcome, by their `through_spawn`, `fail_fast` and `signal`.
+        self._waits: Counter[tuple[int, bool, str]] = Counter()
 
     async def spawn(self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> Children[Any]:
         with _checking():
@@ -100,13 +100,11 @@ class Family:
                 request = build(child_pb2.CheckWaitRequest, **self._lease, fail_fast=fail_fast, signal=signal or "")
                 if not signal:
                     request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
-                identity = request.SerializeToString()
+                identity = request.through_spawn, request.fail_fast, request.signal
                 request.repeat = self._waits[identity]
                 if limit is not None:
-                    set_duration(request.timeout, limit, "timeout")
-            if not signal and self._after_spawn == self._through_spawn:
-                # Nothing is left to wait for. The cluster would read two zeros as all spawns, including later ones.
-                return None
+                    # A timeout that is computed from a deadline is negative in a later run.
+                    set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
             response: child_pb2.CheckWaitResponse = await call_child_service(calls, request)
             self._waits[identity] += 1
             counts = response.children
@@ -118,7 +116,7 @@ class Family:
                 raise permanent(WaitTimeout(f"The wait for {awaited} has timed out."))
             if signal:
                 return decoder_of(object)(with_encoding(response.value, response.encoding))
-            if response.outcome == child_pb2.WAIT_OUTCOME_DONE:
+            if not counts.unfinished:
                 self._after_spawn = request.through_spawn
             return None
 
@@ -201,6 +199,11 @@ def _checking() -> Iterator[None]:
     except InvalidField as error:
         error.permanent = True
         raise
+
+
+def _is_negative(span: object) -> bool:
+    seconds = span.total_seconds() if isinstance(span, timedelta) else span
+    return isinstance(seconds, int | float) and seconds < 0
 
 
 async def _each(items: Iterable[Any]) -> AsyncIterator[Any]:

@@ -23,6 +23,8 @@ from raftsched.client import (
     current_context,
     family,
 )
+from raftsched.model.errors import DisksNearlyFull
+from raftsched.node.core import Core
 from raftsched.testing import LocalCluster
 from tests.unit.pages import ROOT, code_blocks
 
@@ -132,6 +134,73 @@ def test_a_wait_before_the_first_spawn_never_covers_that_spawn(cluster: LocalClu
     assert cluster.client.get(job).state == JobState.SUCCEEDED
 
 
+def skips_its_spawn(ctx: Context) -> None:
+    with ctx.dedup() as once:
+        if not once.done:
+            ctx.spawn([ENDLESS])
+    ctx.wait(timeout=60)
+
+
+def cancels_a_stage(ctx: Context) -> None:
+    parts = ctx.spawn([*inverses(0), ENDLESS])
+    ctx.wait(fail_fast=True)
+    parts.cancel()
+    ctx.spawn([ENDLESS], "second")
+    ctx.wait(timeout=60)
+
+
+def tolerates_a_failed_stage(ctx: Context) -> None:
+    ctx.spawn(inverses(0))
+    ctx.wait(fail_fast=True)
+    ctx.spawn([ENDLESS], "second")
+    ctx.wait(fail_fast=True, timeout=60)
+
+
+def outlasts_its_children(ctx: Context) -> None:
+    ctx.spawn([*inverses(0), JobSpec("invert", payload=1, delay=30)])
+    ctx.wait(fail_fast=True)
+    try:
+        ctx.wait(timeout=10)
+    except WaitTimeout:
+        ctx.wait(signal="never", timeout=50)
+
+
+@pytest.mark.parametrize("parent", [skips_its_spawn, cancels_a_stage, tolerates_a_failed_stage, outlasts_its_children])
+def test_every_run_reaches_the_same_wait_with_the_same_deadline(
+    cluster: LocalCluster, start: Start, parent: Callable[[Context], None]
+) -> None:
+    job = start(parent)
+    cluster.advance(59)
+    assert cluster.client.get(job).state == JobState.ACTIVE
+    cluster.advance(1)
+    assert next(cluster.client.executions(job)).error_class == "raftsched.WaitTimeout"
+
+
+def test_a_signal_counts_until_the_run_after_the_deadline(cluster: LocalCluster, start: Start) -> None:
+    deadline = cluster.now + timedelta(seconds=60)
+    job = start(lambda ctx: ctx.wait(signal="paid", timeout=deadline - cluster.now))
+    cluster.jump(120)
+    cluster.client.signal(job, "paid", 7)
+    cluster.run_until_idle()
+    assert cluster.client.wait_value(job) == 7
+
+
+def test_full_disks_cost_a_parent_no_attempt(cluster: LocalCluster, start: Start) -> None:
+    freed = cluster.now + timedelta(minutes=3)
+
+    def parent(ctx: Context) -> int:
+        with pytest.MonkeyPatch.context() as patch:
+            if cluster.now < freed:
+                patch.setattr(Core, "refusal_of_work", lambda _core: DisksNearlyFull())
+            ctx.spawn(inverses(1))
+        return ctx.attempt
+
+    job = start(parent)
+    assert not cluster.jobs("invert")
+    cluster.advance(freed)
+    assert cluster.client.wait_value(job) == 1
+
+
 def test_steps_and_timeouts_are_remembered_through_long_waits(cluster: LocalCluster, start: Start) -> None:
     reminders: list[date] = []
 
@@ -213,7 +282,7 @@ MISTAKES: dict[str, Callable[[Context], Any]] = {
     "jobs[3].name": lambda ctx: ctx.spawn([*inverses(1, 2, 3), JobSpec("invert", name="named")]),
     "Child 0 is unfinished": lambda ctx: [*ctx.spawn([ENDLESS]).results()],
     "1 of 1 children has timed out": lambda ctx: (ctx.spawn([ENDLESS]), ctx.wait(timeout=0)),
-    "timeout: -1": lambda ctx: ctx.wait(timeout=-1),
+    "timeout: 'soon'": lambda ctx: ctx.wait(timeout="soon"),
     "signal: must not be empty": lambda ctx: ctx.wait(signal=""),
     "ends in _async": blocks_the_loop,
     "call them in turn": waits_twice_at_once,

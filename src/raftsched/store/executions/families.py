@@ -44,7 +44,7 @@ TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"w", b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.
 NEVER_MS = 253_370_764_800_000
 
-_FAMILY = struct.Struct(">QQQBII??")
+_FAMILY = struct.Struct(">QQQBII???")
 _SPAWN = struct.Struct(">QIIIIIIQ?")
 _UPLOAD = struct.Struct(">QQII")
 _RANGE = struct.Struct(">QIIQI")
@@ -65,6 +65,8 @@ class Family(NamedTuple):
     cancelled: bool = False
     # The parent's replay is still replaying children, so the counts must not end a wait.
     replaying: bool = False
+    # The handler waited for children before its first spawn. A later run that does so has not skipped a spawn.
+    waits_first: bool = False
 
 
 class Spawn(NamedTuple):
@@ -150,8 +152,8 @@ class Wait(NamedTuple):
 
     @property
     def identity(self) -> bytes:
-        """Equal for the same wait in different runs of the handler."""
-        return keys.digest_key((self._replace(token=0, began_ms=0, deadline_ms=0).pack(),))
+        """Equal for the same wait in different runs of the handler, although `after_spawn` grows as children end."""
+        return keys.digest_key((self._replace(token=0, began_ms=0, deadline_ms=0, after_spawn=0).pack(),))
 
     @classmethod
     def unpack(cls, value: bytes) -> "Wait":

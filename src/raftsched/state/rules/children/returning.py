@@ -16,13 +16,16 @@ from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 
+# An Ack has no budget. A parent with more spawns is suspended unread, and left to the budgeted `waiting.recheck`.
+_MOST_SPAWNS_READ = 10
+
 
 def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results: Sequence[bytes]) -> None:
     """Lets executions succeed whose handlers have returned, except for the parents that return too early.
 
     `returned` is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
     """
-    if early := [family for family in parents.among(context, returned) if _is_too_early(context, family)]:
+    if early := [family for family in parents.among(context, returned) if _may_be_too_early(context, family)]:
         positions = returned.ids.searchsorted([family.execution for family in early])
         for family, at in zip(early, positions.tolist(), strict=True):
             _suspend(context, family, returned.row(at), results[at] if results else b"")
@@ -32,7 +35,9 @@ def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results:
         completions.succeed(context, returned, results)
 
 
-def _is_too_early(context: ApplyContext, family: Family) -> bool:
+def _may_be_too_early(context: ApplyContext, family: Family) -> bool:
+    if family.spawns > _MOST_SPAWNS_READ:
+        return True
     spawns = families.spawns(context.writer, family.id)
     return family.replaying or any(spawn.unfinished for spawn in spawns) or _has_unshown_failure(spawns)
 

@@ -36,6 +36,13 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     execution_row = parents.leased_row(context, command.execution, command.token)
     family = parents.family_for(context, command.execution, execution_row)
     wait = _requested(context, command, family)
+    if not wait.signal and not wait.through_spawn:
+        if family.waits_first or not family.spawns:
+            parents.keep(context, family)
+            families.put(writer, family._replace(waits_first=True))
+            return WaitChecked(WAIT_OUTCOME_DONE, Counts())
+        # This run has skipped its spawns, for example after a checkpoint. It continues the earlier run's wait.
+        wait = wait._replace(through_spawn=family.spawns)
     spawns = _covered(context, family, wait)
     checked = _evaluate(context, family, wait, spawns)
     timeouts = families.own_key(family.id, families.TIMED_OUT)
@@ -43,7 +50,7 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
         return WaitChecked(WAIT_OUTCOME_TIMED_OUT, checked.children)
     # A handler that starts again passes its earlier waits first. They leave the current wait and its deadline alone.
     if (current := families.wait_of(writer, family)) and current.identity == wait.identity:
-        wait = current._replace(token=command.token)
+        wait = current._replace(token=command.token, after_spawn=wait.after_spawn)
         writer.delete(table, families.wait_key(family))
     elif checked.outcome == WAIT_OUTCOME_SUSPEND and wait.deadline_ms != NEVER_MS:
         _check_may_time_out(context, timeouts)

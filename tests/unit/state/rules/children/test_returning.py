@@ -56,3 +56,15 @@ def test_many_parents_end_in_bounded_steps(node: Node) -> None:
     while (node.machine.next_deadline_ms() or families.NEVER_MS) <= node.now_ms:
         node.tick()
     assert set(map(node.state_of, leased.executions)) == {SUCCEEDED}
+
+
+def test_an_ack_leaves_parents_with_many_spawns_to_the_bounded_steps(node: Node) -> None:
+    worker = Parent(node)
+    leased = node.run(worker.session, 80)
+    for execution in leased.executions:
+        worker.id, worker.token = execution, leased.token
+        node.batch(*(worker.page(0, str(key)) for key in range(11)))
+    node.ack(leased.token, leased.executions)
+    assert set(map(node.state_of, leased.executions)) == {SNOOZED, SUCCEEDED}
+    node.tick()
+    assert set(map(node.state_of, leased.executions)) == {SUCCEEDED}

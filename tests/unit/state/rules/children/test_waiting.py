@@ -18,7 +18,6 @@ from tests.unit.state.support.parents import Parent
 
 def test_the_last_child_wakes_its_parent(node: Node) -> None:
     parent = Parent(node, max_attempts=1)
-    assert parent.check() == WAIT_OUTCOME_DONE
     parent.spawn(3)
     parent.suspend()
     parent.run_children(2, fail=True)
