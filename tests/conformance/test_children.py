@@ -99,11 +99,12 @@ async def test_stages_spawn_once_and_see_the_same_outcomes_in_every_run(flows: F
     first = [spawn("first", *notes("a"), FAIL), WAIT, do("failed"), do("results", catch=True)]
     second = [spawn("second", *notes("b")), do("wait", fast=True), RESULTS]
     assert await flows.run(*first, *second) == ["2", "1 declined", "a", "child failed", "1", "b"]
+    assert await flows.run(spawn("first", FAIL), do("wait", fast=True), *second) == ["1", "1", "b"]
 
     # A wait does not cover the spawns that follow it, even in a later run.
     fast = [WAIT, spawn("fast", NEVER, FAIL), do("wait", fast=True), do("failed"), do("cancel")]
     assert await flows.run(*fast) == ["2", "1 declined"]
-    assert await flows.effects() == ["large", "large", "large", "empty", "first", "second", "fast"]
+    assert await flows.effects() == ["large", "large", "large", "empty", *["first", "second"] * 2, "fast"]
 
 
 @rule("W37", "W41")

@@ -40,13 +40,16 @@ class Backfill:
 
 
 class Wait(NamedTuple):
-    """The fields of CheckWaitRequest that identify a wait."""
+    """The fields of CheckWaitRequest that describe a wait."""
 
     after_spawn: int = 0
     through_spawn: int = 0
     fail_fast: bool = False
     signal: str = ""
     repeat: int = 0
+
+    def is_same_as(self, other: "Wait | None") -> bool:
+        return other is not None and other._replace(after_spawn=self.after_spawn) == self
 
 
 @dataclass(eq=False)
@@ -81,6 +84,8 @@ class Family:
     is_cancelled: bool = False
     # The execution has sent a page, or has met a wait that was not over.
     has_begun: bool = False
+    # It has waited for children before its first spawn.
+    waits_first: bool = False
     # The last wait that had the outcome SUSPEND, and its deadline.
     wait: Wait | None = None
     deadline_ms: int | None = None
@@ -95,7 +100,7 @@ class Family:
     @property
     def is_used(self) -> bool:
         """Whether the execution counts as a parent, which a cancel stops even while it runs."""
-        return self.has_begun or bool(self.signals)
+        return self.has_begun or self.waits_first or bool(self.signals)
 
     @property
     def children(self) -> list["Job"]:
@@ -110,7 +115,11 @@ class Family:
         return {child for one in self.spawns.values() if not one.is_cancelled for child in one.failed} - self.shown
 
     def covered(self, wait: Wait) -> list[Spawn]:
-        return [] if wait.signal else [*self.spawns.values()][wait.after_spawn : wait.through_spawn or None]
+        return [] if wait.signal else [*self.spawns.values()][wait.after_spawn : self.resolved(wait).through_spawn]
+
+    def resolved(self, wait: Wait) -> Wait:
+        means_newest = not (wait.signal or wait.through_spawn or self.waits_first)
+        return wait._replace(through_spawn=len(self.spawns)) if means_newest else wait
 
 
 @dataclass(eq=False)

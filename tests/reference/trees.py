@@ -30,15 +30,17 @@ class Trees(Deployments):
     def check_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> str:
         """Returns the name of a WaitOutcome."""
         family = parent.family
-        if wait in family.timed_out:
+        family.waits_first |= not (wait.signal or family.spawns)
+        wait = family.resolved(wait)
+        if any(map(wait.is_same_as, family.timed_out)):
             return "TIMED_OUT"
         if outcome := self._outcome(parent, wait):
             family.shown |= {child for spawn in family.covered(wait) for child in spawn.failed}
-            family.wait = None if family.wait == wait else family.wait
+            family.wait = None if wait.is_same_as(family.wait) else family.wait
             return outcome
         family.has_begun = True
         deadline_ms = None if timeout_ms is None else self.now_ms + timeout_ms
-        deadline_ms = family.deadline_ms if family.wait == wait else deadline_ms
+        deadline_ms = family.deadline_ms if wait.is_same_as(family.wait) else deadline_ms
         if deadline_ms is not None and deadline_ms <= self.now_ms:
             family.timed_out.add(wait)
             return "TIMED_OUT"
