@@ -165,7 +165,7 @@ class Reader(Protocol):
 class Reads(Reader, Protocol):
     """A View or a Writer."""
 
-    # What the readers of one transaction have decoded and share, by its type.
+    # Caches of decoded rows, which all readers of one transaction share. Each cache's key is its class.
     shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
@@ -274,7 +274,8 @@ class Store:
         self._write: lmdb.Transaction[bytes] | None = None
         # An ordered set of callbacks that each write the buffered changes of many commands, once, before the commit.
         self.deferred: dict[Callable[[], None], None] = {}
-        # `Reads.shared` of the write transaction. Whoever writes a table keeps its decoded form here up to date.
+        # The write transaction's caches of decoded rows (`Reads.shared`). Code that writes a table must also update
+        # that table's cache.
         self.shared: dict[type, Any] = {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()

@@ -3,6 +3,10 @@
     a check: (Timing u8, time_ms u64, Check u8, its first number u64) -> its numbers, u64 each
     a waiter: (Awaited u8, job u64, a number u64, the waiting execution u64) -> empty
 
+The index lists what retention must examine. A *check* asks it to examine some *subjects*, such as jobs or executions,
+at a given time. A *waiter* is an execution that retention must keep until an event happens in the job that the key
+names.
+
 The values of Timing and Awaited do not overlap, so the first byte of a key selects a section of the table.
 """
 
@@ -24,16 +28,17 @@ class Timing(IntEnum):
 
 
 class Awaited(IntEnum):
-    """What an execution waits for. Each comment explains the number in the waiter's key."""
+    """The event that a waiter awaits. Each comment also says what the number in the waiter's key is."""
 
-    # A change of the job's run at this scheduled time; 0 means any run of the job.
+    # One of the job's runs changes, for example by ending. The number is its scheduled time, or 0 for any run.
     RUN = 4
-    # That this older execution of the job is removed, or can be stepped over.
+    # An older execution of the job is removed, or gets the flag STEPPED_OVER. The number is that execution's id.
     OLDER = 5
-    # Its own removal; the number is its id. The row is a flag: this execution and all older ones of its job are
-    # terminal, so removal may step over it.
+    # Not an event but a flag, which lasts until the execution is removed; the number is the execution's own id. This
+    # execution and all older ones of its job are terminal, so retention may remove newer ones while it keeps this one.
     STEPPED_OVER = 6
-    # That this family of the job no longer needs its children. The waiter is a child's execution.
+    # The job, a parent, no longer needs one family of its children. The number is the family's id, and the waiter is a
+    # child's execution.
     PARENT = 7
     # The same, but the waiter is the child job itself.
     PARENT_OF_JOB = 8
@@ -46,9 +51,10 @@ class Check(IntEnum):
     # A job's number of executions, its ranges of skipped ticks, and the job itself.
     JOBS = 2
     SESSIONS = 3
-    # Triples (execution, job, oldest execution): the job's history from the one execution back to the other.
+    # Triples (execution, job, oldest execution): the job's history from `execution` back to `oldest execution`.
     HISTORIES = 4
-    # Groups of (job, Awaited, number, execution, last number): the waiters from that key up to the last number.
+    # Groups of (job, Awaited, number, execution, last number), each a range of one job's waiters for one kind of event.
+    # The first four values give the key at which the range starts, and it ends with the waiters of `last number`.
     WAITERS = 5
 
     @property
@@ -57,10 +63,11 @@ class Check(IntEnum):
         return {Check.HISTORIES: 3, Check.WAITERS: 5}.get(self, 1)
 
 
-# Stands for every number of a job's waiters, and sorts after all of them.
+# A wildcard for the number in a waiter's key. It sorts after every real number, so it also serves as the end of a
+# range.
 ANY = (1 << 63) - 1
 
 
 def waiters_of(awaited: int, job: int, number: int) -> bytes:
-    """Returns the prefix of these waiters' keys."""
+    """Returns the key prefix of the waiters with this event, job and number. `number` may be ANY."""
     return struct.pack(">BQ", awaited, job) if number == ANY else struct.pack(">BQQ", awaited, job, number)
