@@ -92,7 +92,10 @@ def _run(context: Context, payload: bytes) -> bytes:
 
 
 def _outcome_counts(context: Context) -> bool:
-    """Whether the worker reports what the task returns or raises. After a stop, it does so only for a cancel."""
+    """Whether the worker will report the task's return value or exception as the outcome of the attempt.
+
+    It will not if the handler was asked to stop for any reason but a cancel, or has suspended itself to wait.
+    """
     return context.stop_reason in (None, StopReason.CANCELLED) and context.suspension is None
 
 
@@ -118,7 +121,7 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
 
 
 def _fill_earlier_attempts(result: TaskResult[..., Any], context: Context) -> None:
-    """Reads the earlier attempts from the cluster if it can. The task runs without them otherwise."""
+    """Adds the execution's earlier attempts to `result`. A failure to read them from the cluster is only logged."""
     try:
         fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
     except RaftschedError as error:
@@ -128,7 +131,7 @@ def _fill_earlier_attempts(result: TaskResult[..., Any], context: Context) -> No
 
 
 def _as_json(returned: object) -> tuple[Any, bytes]:
-    """Returns the normalized and the encoded return value.
+    """Returns the task's return value in two forms: as JSON-compatible Python values, and encoded for the cluster.
 
     Raises PermanentError if it cannot be stored, because a retry would only repeat finished work.
     """
