@@ -331,7 +331,10 @@ class Machine:
         return self._context.ready.handlers(queue)
 
     def ready_by_namespace(self, queue: str, handler: str) -> Mapping[tuple[int, int], int]:
-        """Counts a handler's ready executions by a name that `read_namespace` accepts. Thread-safe."""
+        """Counts a handler's ready executions in a queue by namespace. Thread-safe.
+
+        Each key is the (kind, id) of an interned name, which `read_namespace` converts to the namespace.
+        """
         return self._context.ready.by_namespace(queue, handler)
 
     def lane_counts(self, queues: Collection[str]) -> Iterator[tuple[bytes, int]]:

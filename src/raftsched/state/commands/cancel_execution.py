@@ -31,7 +31,8 @@ def apply_cancel_execution(
     For a LEASED execution the result is CancelNeedsWorker, unless the command already says whether the worker has
     started or dropped it.
 
-    A parent is revoked at once, with its descendants. If it is a dead letter, only they are cancelled.
+    An execution with children is cancelled at once, even if it is running, together with its descendants. If it is a
+    dead letter, only the descendants are cancelled.
     """
     execution_key = keys.pack_id(command.execution)
     execution_row = context.executions.get(execution_key)

@@ -1,4 +1,6 @@
-"""Cancels, in bounded steps of Tick, the executions that were too old for the search of their job's cancel.
+"""Finishes the cancellation of a job with a long history, in bounded steps of Tick, the leader's timer command.
+
+The command that cancels a job searches only its newest executions, so older ones may remain unfinished.
 
 From level 4 on, such a job has a CANCELLATION timer, which holds a position in its history. The first pass goes from
 the newest execution to the oldest, and cancels those that wait. A leased execution may finish, but may also fail and
@@ -22,7 +24,8 @@ from raftsched.store.meta import meta_keys
 STEP = 500
 # How often the second pass checks a leased execution.
 RECHECK_MS = 5_000
-# The job id in the timer that finds the jobs that were cancelled before level 4. Its value is the next key in `meta`.
+# The placeholder job id of one special timer, which scans `meta` for the jobs that were cancelled before level 4. That
+# timer stores the key at which the scan continues.
 _EARLIER_JOBS = 0
 
 

@@ -81,7 +81,10 @@ def apply_create_jobs(
 
 
 def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProfiles) -> Done:
-    """Interns and caches the profiles of a coming batch. Without it, a sweep removes them. Raises InvalidField."""
+    """Interns and caches the profiles of a batch of jobs that a later command will create. Raises InvalidField.
+
+    If that command never arrives, a sweep removes the unused profiles.
+    """
     if not 1 <= len(command.profiles) <= limits.INTERNED_AT_ONCE:
         raise InvalidField(f"must have 1–{limits.INTERNED_AT_ONCE:,} profiles", field="profiles")
     check_profiles(command)

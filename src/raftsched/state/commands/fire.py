@@ -55,7 +55,8 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         heads.write()
         if arrays.any_true(plan.fires_singly):
             count -= _fire_singly(context, heads, plan)
-            # Only that path leaves jobs due: those beyond its budget, and those with further missed ticks to run.
+            # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
+            # budget, and those with further missed ticks to run.
             due_ms = context.due.next_due_ms(shards)
             more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
@@ -105,7 +106,7 @@ def _track(context: ApplyContext, batch: ExecutionBatch) -> None:
 
 
 def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:
-    """Ends the one-offs. Recurring jobs wait for their next tick, or for the leader to compute that tick."""
+    """Marks the one-offs as fired. Recurring jobs wait for their next tick, or for the leader to compute it."""
     states, times_ms = heads.records["state"], heads.records["scheduled_for_ms"]
     states[~(plan.recurs | plan.fires_singly)] = rows.JOB_FIRED
     if not arrays.any_true(plan.recurs):

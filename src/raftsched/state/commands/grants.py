@@ -142,7 +142,10 @@ def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, stor
 def _overlapping(
     context: ApplyContext, command: grants_pb2.PutGrant, old: grants_pb2.PutGrant
 ) -> list[grants_pb2.PutGrant]:
-    """Returns the name's earlier tokens that stay valid after the command. An overlap never extends a token's life."""
+    """Returns the name's earlier tokens that stay valid after the command.
+
+    They stay valid for the grace period `command.overlap_ms`, but never beyond their previous expiry.
+    """
     kept = []
     for earlier in (*old.replaced, old):
         end_ms = int(min(grants.end_ms(earlier.grant), context.now_ms + command.overlap_ms))
@@ -159,7 +162,9 @@ def _overlapping(
 
 
 def _completes_replacement(context: ApplyContext, command: grants_pb2.PutGrant, revoked: bytes) -> bool:
-    """Whether the command gives a name its just-revoked token with a changed grant, as 0.3.0's `--replace` does.
+    """Whether the command is the second half of 0.3.0's `--replace`, which revokes a grant and creates it again.
+
+    It is if the token was revoked moments ago, and now gets a changed grant under the same name.
 
     A deployment that repeats the grant as it was does not count, however soon it follows the revocation.
     """

@@ -68,7 +68,10 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Starts the scan of jobs at the rise to level 4, to note lookbacks and pins (rules/occurrences/outages.py)."""
+    """Starts the scan of jobs when the cluster reaches level 4.
+
+    The scan records which ticks of an outage each schedule must store for its jobs (rules/occurrences/outages.py).
+    """
     if context.writer.entries(context.tables.schedules):
         context.writer.put(context.tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS, b"")
         context.writer.put(context.tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))

@@ -31,8 +31,10 @@ from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awai
 
 # The largest budget, in rows. More would delay the commands behind this one in the log.
 MAX_ROWS = 5_000
-# A sweep reads every job and execution. Above this many, retention requests one only for about each SWEEP_EVERY-th part
-# of them that it has removed. The cost of sweeping then follows the removals, and the garbage stays a small fraction.
+# A sweep for unused profiles and names reads every job and execution. With up to SWEPT_AT_ONCE of those in the store,
+# retention requests a sweep after any removal. With more, it does so each time that it has removed about 1 /
+# SWEEP_EVERY of them. The cost of sweeping is then proportional to the removals, and the garbage stays a small
+# fraction.
 SWEPT_AT_ONCE, SWEEP_EVERY = 4_000, 8
 
 
@@ -96,7 +98,7 @@ def _count_ever_removed(context: ApplyContext) -> int:
 
 
 def _request_sweep(context: ApplyContext, removed_before: int) -> None:
-    """Requests a sweep if the count of removals has passed a multiple of the period."""
+    """Requests a sweep once in every `period` removals. That number grows with the store; see SWEEP_EVERY."""
     removed = _count_ever_removed(context)
     stored = context.state.jobs + context.state.executions - removed
     # The period is a power of two, so that its multiples stay in place while the store's size varies.
@@ -106,7 +108,10 @@ def _request_sweep(context: ApplyContext, removed_before: int) -> None:
 
 
 def _adopt_max_executions(context: ApplyContext, default: int) -> None:
-    """Stores the leader's default, because the commands that end executions must know whether to add checks."""
+    """Stores the default `max_executions` from the leader's settings.
+
+    The commands that end executions read it, to decide whether to add checks to the expiry index.
+    """
     if default != expiry.default_max_executions(context):
         context.writer.put(context.tables.meta, meta_keys.META_MAX_EXECUTIONS, keys.pack_id(default))
         if default:
@@ -211,7 +216,8 @@ class _Step:
             return 0
         found = list(islice(takewhile(lambda key: key < end, cursor.iternext(values=False)), self._left + 1))
         if len(found) > self._left:
-            # The range shrinks, because the collected executions may wait again under the same keys.
+            # The next check starts at the first waiter that was not collected. The collected executions may wait again
+            # under the same keys, so a check of the whole range might never get past them.
             _, _, number, execution = WAITER_KEY.unpack(found.pop())
             expiry.check_now(self._context, Check.WAITERS, (job, awaited, number, execution, last_number))
         if found:

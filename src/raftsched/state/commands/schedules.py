@@ -49,7 +49,8 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
         return Done()
     if first_ms:
         if not command.ticks_ms or command.ticks_ms[0] > context.now_ms:
-            # The clock has been set back since the leader chose the ticks to omit.
+            # Only past ticks, those of an outage, may be omitted from the table. The clock has been set back since the
+            # leader chose them, so some may now lie in the future. Ignore the command.
             return Done()
         context.ticks.append(schedule, first_ms)
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
@@ -134,7 +135,8 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
             elif context.level >= levels.LEVEL_4:
-                # The pause saved the number after the table's last. That is too low for a job created after an outage.
+                # Correct the saved sequence number of the job's next tick. The pause assumed that this tick directly
+                # follows the table's last one, but it comes later if the job was created after an outage.
                 extra = keys.extra(key[keys.AWAITING_TICKS_JOB], keys.EXTRA_TICK_NUMBER)
                 writer.put(tables.extras, extra, keys.pack_id(timetable.newest_number(next_ms)))
             state = _PAUSED if is_paused else _WAITING

@@ -367,7 +367,8 @@ def _change_schedule(
         context.ticks.note_early(pending.schedule, profile.early_ms)
         outages.note_settings(context, pending.schedule, profile.message)
         outages.pin(context, pending.schedule, after_ms)
-        # The other roots of a join may stay on the former schedule.
+        # A downstream job may also depend on jobs that keep the former schedule. The tick tables of both schedules must
+        # then store more of an outage's ticks; see outages.py.
         for schedule_key in (job_row[rows.JOB_SCHEDULE], new_schedule):
             outages.note_downstreams(context, schedule_key, job_key)
     changed = rows.changed_job(

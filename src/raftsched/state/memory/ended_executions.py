@@ -13,7 +13,7 @@ class EndedExecutions:
     def __init__(self, catalog: Catalog, batch: ExecutionBatch, *, are_skipped: bool) -> None:
         self.batch = batch
         self.columns = catalog.columns(batch["profile"])
-        # The number of executions by their traits.
+        # The number of executions by their *traits*: the job settings that rules check for a whole batch at once.
         self.traits = self.columns.counts
         # Whether they were cancelled before they started, and their occurrences are recorded as skipped. The metrics
         # then do not count them as finished.

@@ -42,7 +42,10 @@ class NextTicks:
             self._new = {}
 
     def after(self, schedules: Ints, ticks_ms: Ints) -> Ints:
-        """Returns the tick that follows each given one; 0 if there is none, or if the tick table lacks either."""
+        """Returns the tick that follows each given tick, or 0 if there is none.
+
+        For a cron schedule, the result is also 0 unless its tick table has both ticks.
+        """
         intervals = self._intervals(schedules)
         next_ms: Ints = ticks_ms + intervals["every_ms"]
         next_ms[next_ms > intervals["until_ms"]] = 0

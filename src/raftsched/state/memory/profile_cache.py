@@ -129,7 +129,8 @@ class ProfileCache:
 
     def _read_columns(self, profile_ids: Ints) -> Records:
         found = self._writer.get_all(self._tables.profiles, profile_ids.astype(_STORED_ID).view("V4").tolist())
-        # The ids ascend, and every whole row is older than every narrow row.
+        # Levels 1 to 3 wrote *whole* rows, with a copy of the settings, and level 4 writes *narrow* rows of three ids.
+        # `profile_ids` ascend, so all whole rows come first.
         whole = bisect_left(found, True, key=profile_rows.is_narrow)
         records = np.frombuffer(b"".join(found[whole:]), _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
         settings_ids = records["settings"].tolist()

@@ -149,7 +149,10 @@ class TickTables:
         return int(before)
 
     def begin(self, tables: list[tuple[Schedule, list[int], meta_rows.TickTableRow]]) -> None:
-        """Does the work of `use` and `replace` for the results of `Catalog.add_schedules`, with nothing to read."""
+        """Writes the first tick tables of the new schedules from `Catalog.add_schedules`.
+
+        It takes the place of `use` and `replace`, and is faster because a new schedule has no old rows to read.
+        """
         tick_keys: list[bytes] = []
         numbers: list[bytes] = []
         from_one = id_columns.pack_id_range(1, max(len(ticks_ms) for _, ticks_ms, _ in tables))
@@ -197,7 +200,11 @@ class TickTables:
         return until_ms - self.last(schedule) >= SECOND_MS and not self.rules.of(schedule).is_final
 
     def pin(self, schedule: int, time_ms: int) -> bool:
-        """Pins the time's second until the table reaches it. Returns False if the table lacks no tick up to then."""
+        """Adds a *pin*: a request that the leader store the ticks around this time, even if it omits others.
+
+        The pin lasts until the table reaches that time. Returns False, and adds none, if the table already has every
+        tick up to then.
+        """
         if not self.may_lack(schedule, time_ms):
             return False
         key = meta_keys.meta_tick_pins(schedule) + keys.pack_id(time_ms - time_ms % SECOND_MS)

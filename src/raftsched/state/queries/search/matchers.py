@@ -108,7 +108,7 @@ class JobMatcher(_Matcher):
     def matches(self, job_key: bytes, job_row: bytes) -> bool:
         self.cost += 1
         if self._names and self._profiles.get(job_row[rows.JOB_PROFILE]) is False:
-            # Most rows of a long scan end here, which saves a call for each.
+            # A shortcut for a profile that is known not to match. It saves a call for most rows of a long scan.
             return False
         return (
             (not self._needs_tail or self._tail_matches(job_key, job_row))

@@ -61,8 +61,9 @@ def intern_schedules(
     added = (
         _add_new_schedules(context, command, counts) if command.schedules and context.level >= levels.LEVEL_4 else {}
     )
-    # Deleting the old ticks of thousands of unused schedules would take seconds. After a rewind of the clock it cannot
-    # be avoided, because an unused table may omit coming ticks.
+    # A schedule that no job uses may still have its tick table. That table is reused if possible, because replacing
+    # thousands of them would take seconds. After a rewind of the clock it is always replaced, because ticks that it
+    # omitted as past may lie in the future again.
     may_reuse = len(command.schedules) > 1 and context.level >= levels.LEVEL_4 and not context.rewind.epoch
     pending: list[InternedSchedule | None] = []
     for number, new in enumerate(command.schedules, 1):
@@ -101,7 +102,7 @@ def _add_new_schedules(
         context.ticks.begin(tables)
     for one in added.values():
         if one.first_tick_ms is None and not one.schedule.every_ms:
-            # If the schedule is over, this has its jobs completed.
+            # Called for its side effect: if the schedule has ended, it starts the scan that makes its jobs COMPLETED.
             context.ticks.has_ended(one.schedule)
     return added
 

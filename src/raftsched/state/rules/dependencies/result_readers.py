@@ -38,13 +38,17 @@ _Run = tuple[bytes, bytes, int]
 
 
 class Obstacle(NamedTuple):
-    """Why a result is needed: until one of `runs` changes, each a (job key, packed tick), or else for `retry_ms`."""
+    """Says when retention should examine a needed result again.
+
+    That is when one of `runs` changes, each a (job key, packed tick). Without runs, it is after `retry_ms`.
+    """
 
     runs: tuple[tuple[bytes, bytes], ...] = ()
     retry_ms: int = 0
 
 
-# The dependency work queue is never idle while it has a notification, so the next step tries again.
+# For a run whose outcome is still in the dependency work queue. That queue advances with every log entry, so retention
+# examines the result again in its next step.
 _NOTIFYING = Obstacle(retry_ms=1)
 
 

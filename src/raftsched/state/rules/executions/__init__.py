@@ -1,7 +1,7 @@
 """Moves an execution from its lease to its completion: attempts, failures, retries and cancellation.
 
 * `lease_blocks` stores which session has leased which executions. `own_leases` checks a worker's reports against that.
-* `failures` chooses between a retry and a dead letter; `failed_blocks` is its fast path. `retries` ends a backoff.
+* `failures` chooses between a retry and a dead letter; `batch_failures` is its fast path. `retries` ends a backoff.
 * `revoke` cancels an execution in any state. Every terminal transition is reported through `completions`.
 * `unfinished` finds a job's executions that are in flight. `gaps` keeps a job's history linked across deletions.
 """

@@ -55,7 +55,11 @@ def record(
 
 
 def _make_room_among_interrupted(context: ApplyContext, execution_key: bytes) -> None:
-    """Deletes the oldest interrupted attempt of a full history, so that deployments do not push out the failures."""
+    """Deletes the execution's oldest interrupted attempt, if it already has MAX_ATTEMPTS records.
+
+    An attempt is *interrupted* if a stopping worker handed it back. Without this deletion, frequent restarts of workers
+    would push the real failures out of the records.
+    """
     recorded = list(shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key)))
     tokens = [one.token for one in recorded if one.is_interrupted]
     if tokens and len(recorded) == MAX_ATTEMPTS:
@@ -69,7 +73,7 @@ def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, e
     chunks, tokens, sessions = shared_attempts.chunks_of(failed), failed["token"], failed["session"].tolist()
     workers = {session: worker_of(context, session) for session in set(sessions)}
     items = failed.items()
-    # A run is of one chunk and one lease.
+    # Split the batch into runs that can share a row: executions with the same lease, in the same chunk of adjacent ids.
     starts = sorted({*arrays.run_starts(chunks).tolist(), *arrays.run_starts(tokens).tolist()})
     for start, stop in pairwise([*starts, len(failed)]):
         common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, workers[sessions[start]], error_class, "")

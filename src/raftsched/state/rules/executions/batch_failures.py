@@ -16,7 +16,7 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_columns import picked
 
-# In place of the time of the next attempt: there is no retry, or it would exceed `max_elapsed`.
+# Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`.
 _NEVER, _TOO_LATE = -1, -2
 
 

@@ -25,7 +25,7 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
     waiting = context.executions.read(np.sort(arrays.ints(executions)))
     if not arrays.all_true(is_in(waiting, RETRY)):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
-    # A tail begins with the time of the retry, which is cleared.
+    # Clear the time of the retry. It is the first field of the *tail*, the optional end of an execution's row.
     tails = {execution: keys.pack_id(0) + tail[keys.ID_BYTES :] for execution, tail in waiting.tails.items()}
     pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
     context.executions.write(pending)

@@ -23,7 +23,7 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.jobs.job_heads import JobHeads
 from raftsched.v1 import execution_pb2
 
-# By an execution's status, which is 0 if retention has removed the execution.
+# Whether an execution is unfinished, indexed by its status byte. Status 0 means that retention has removed it.
 _IS_UNFINISHED = np.array([status != 0 and status not in IS_TERMINAL for status in range(256)])
 
 

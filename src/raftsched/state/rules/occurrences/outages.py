@@ -7,8 +7,9 @@ Omitted ticks have numbers but no rows, so a range of ticks can be counted only 
 * The latest, as far back as the schedule's *lookback*: the most that the settings of any of its jobs can ask for.
 * Those around each *pin*: a time beyond the table's end at which a job started, paused, resumed or was cancelled.
 
-A *join* is a job with several upstreams. If its roots have different schedules, one root may run an old tick, and the
-join must know whether the others have skipped that tick or never had it. Such schedules get the longest lookback.
+A *join* is a job with several upstreams, and its *roots* are its direct or indirect upstreams that have none
+themselves. If the roots have different schedules, one root may run an old tick, and the join must know whether the
+others have skipped that tick or never had it. Such schedules get the longest lookback.
 
 Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback. At the rise to level 4, a
 scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts and the pauses.
@@ -107,10 +108,13 @@ def pin_past(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row:
 
 
 def deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes, reason: int) -> bytes:
-    """Pins a cancel, and returns the DEFERRED_SKIP of the job's due ticks beyond the table's end; b"" if it has none.
+    """Pins the time at which a job is cancelled, and returns its DEFERRED_SKIP, or b"" if it needs none.
 
-    The caller stores it in `awaiting_ticks`. While it is there, the job counts as a user of the schedule, so that the
-    leader extends the table.
+    A DEFERRED_SKIP is the time range of the job's due ticks beyond the tick table's end. These ticks can be recorded as
+    skipped only once the leader has computed them.
+
+    The caller stores the result in `awaiting_ticks`. While it is there, the job counts as a user of the schedule, so
+    that the leader extends the table.
     """
     handled_ms, until_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), _due_until_ms(context, job_key, job_row)
     if until_ms // SECOND_MS <= handled_ms // SECOND_MS or not pin(context, schedule, until_ms):

@@ -1,4 +1,4 @@
-"""Waits until replaced or pruned jobs have finished their work, and then has them cancelled.
+"""Decides when to cancel replaced or pruned jobs: once they have finished their work.
 
 A retirement is a *workflow operation*: an action, here RETIRE, that commands/workflow_operations.py applies to each
 step of a workflow. It runs from the dependency work queue, a stored FIFO of deferred work, of which each log entry

@@ -25,7 +25,8 @@ def adds_work(command: command_pb2.Command) -> bool:
     if command.HasField("ensure"):
         return command.ensure.HasField("create")
     if command.HasField("spawn_children"):
-        # An empty last page makes jobs of the earlier pages.
+        # A large spawn arrives in pages. Its last page adds work even if it is empty, because it turns the earlier
+        # pages into jobs.
         return command.spawn_children.HasField("create") or command.spawn_children.offset > 0
     return command.WhichOneof("op") in _ADD
 

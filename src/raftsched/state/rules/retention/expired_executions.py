@@ -154,7 +154,8 @@ class _Examination:
     def _take_waiters(self, job: int, execution: int) -> None:
         """Adds the executions whose removal this one has blocked to the current examination.
 
-        Those are the job's next newer execution, and its newest one if the job is to be removed with that.
+        Those are the job's next newer execution and, if the job will be removed together with its newest execution,
+        that newest one.
         """
         writer, table = self._context.writer, self._context.tables.expiry
         for key, _ in list(with_prefix(writer, table, waiters_of(Awaited.OLDER, job, execution))):
