@@ -146,7 +146,8 @@ class CoreGate:
         profiles = profiles_of(command)
         if len(profiles) > limits.INTERNED_AT_ONCE and self._core.machine.level >= levels.LEVEL_4:
             for part in await asyncio.to_thread(interning_commands, profiles):
-                # A part costs as much as the largest batch of plain jobs.
+                # Each InternProfiles command is submitted with the size of the largest batch of jobs, because it takes
+                # as long to apply.
                 result = await self._core.submit(part, limits.BATCH_MAX_JOBS, remaining_s(context))
                 if isinstance(result, Rejected):
                     raise result.error

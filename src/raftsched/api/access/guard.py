@@ -131,8 +131,8 @@ class Call:
         self.request: Message | None = None
         # In OBSERVE mode: the reason with which the call is in the RefusalLog, or "". Each call counts only once.
         self.recorded = ""
-        # In OBSERVE mode: the "not found" error with which ENFORCE would end the call. It is a change only if the call
-        # succeeds.
+        # In OBSERVE mode: the "not found" error with which ENFORCE would end the call. For a unary call it is recorded
+        # only on success, since enforcing makes no difference to a call that fails anyway.
         self.not_found: RaftschedError | None = None
 
     def __getattr__(self, name: str) -> Any:

@@ -212,7 +212,8 @@ class _RequestCheck:
     def _meaning_of_empty(self, message: Any, id_fields: Iterable[str], inherited: str) -> str:
         """Returns the namespace that a message selects if it names none, or "" for all namespaces.
 
-        An update, a spawn and a filter with an id concern one resource. `check` refuses it in another namespace.
+        For an update, a spawn or a filter with an id, the result is the caller's namespace. Each concerns one resource,
+        and `check` refuses the request if that resource is in another namespace.
         """
         kind = message.DESCRIPTOR.name
         if kind == "Job" and self._name in ("UpdateJobRequest", "SpawnChildrenRequest"):

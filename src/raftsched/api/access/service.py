@@ -56,7 +56,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
             put.may_follow_revocation = not (request.replace or request.HasField("reinstate"))
         if not request.reinstate:
-            # A retry lacks the field if it has passed a node of 0.3.0, and must still count as the same request.
+            # Treat `reinstate=false` as unset in the request's hash. A retry that has passed a node of 0.3.0 lacks the
+            # field, and must still count as the same request.
             request.ClearField("reinstate")
         token = ""
         if request.token_sha256:
@@ -134,7 +135,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     ) -> access_pb2.SetAccessModeResponse:
         if not request.mode or request.mode not in access_pb2.AccessMode.values():
             raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
-        # Going from OPEN to OBSERVE relaxes nothing, and helps to find the callers of the nodes that do not enforce.
+        # A node with `auth.enforce` refuses every mode but ENFORCE, except for the step from OPEN to OBSERVE. That step
+        # relaxes nothing, and helps to find the callers of the nodes that do not enforce.
         current = self._gate.core.machine.access.mode
         begins_observing = (current, request.mode) == (access_pb2.ACCESS_MODE_OPEN, access_pb2.ACCESS_MODE_OBSERVE)
         if request.mode != access_pb2.ACCESS_MODE_ENFORCE and self._guard.enforces and not begins_observing:

@@ -49,7 +49,7 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
     # An apply becomes many log entries, so this is the only limit on its total size.
     "/raftsched.v1.ApplyService/Apply": 16 << 20,
-    # The service checks the size of the page's jobs, and names the limit.
+    # The service applies a lower limit to the jobs in the request, with an error that states that limit.
     "/raftsched.v1.ChildService/SpawnChildren": 2 << 20,
 }
 # The size limit of all other requests. It is enough for one job with its payload and labels.

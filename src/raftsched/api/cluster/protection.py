@@ -1,8 +1,8 @@
 """Assesses whether the cluster is protected, from the ports that its members report, and says what to do next.
 
-The gaps come in the order in which a running cluster can close them without downtime. The cluster secret is first,
-because nodes with and without TLS can connect only through it. Roles come before TLS, because a node with TLS closes
-its HTTP API to callers without a token.
+A *gap* is one missing protection, such as a port without TLS. The gaps are listed in the order in which a running
+cluster can close them without downtime. The cluster secret is first, because a node with TLS and a node without it need
+that secret to connect. Roles come before TLS, because a node with TLS closes its HTTP API to callers without a token.
 """
 
 import shlex
@@ -102,7 +102,11 @@ def _unknown_nodes(unknown: Sequence[int]) -> ProtectionGap:
 
 
 def _unshared_secrets(members: Sequence[PeerView]) -> Iterator[ProtectionGap]:
-    """Yields a gap if two members have cluster secrets, but none in common. The line none hides that until it goes."""
+    """Yields a gap if two members have cluster secrets, but none in common.
+
+    Such members still connect while their secret files have the line "none", which admits peers without a secret.
+    Removing that line would disconnect them.
+    """
     having = [member for member in members if member.secret_ids]
     for model in having:
         if others := [other.node_id for other in having if set(model.secret_ids).isdisjoint(other.secret_ids)]:

@@ -21,8 +21,8 @@ from raftsched.v1 import worker_pb2_grpc
 
 # Looked up by name because grpc's type stubs lack it.
 END_OF_STREAM = vars(grpc.aio)["EOF"]
-# How long a new stream may take to send Hello, its first message. Below it, how long a closing stream may take to
-# receive the confirmations of its last results.
+# How long a new stream may take to send Hello, its first message, and how long a closing stream may take to receive the
+# confirmations of its last results.
 HELLO_TIMEOUT_S = 10.0
 LAST_RESPONSES_TIMEOUT_S = 10.0
 # Workers may use only part of the server's MAX_RPCS and of the process's file descriptors. Clients, peers and the store
@@ -111,8 +111,9 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         if (call := call_of(context)) is not None:
             await call.guard.authorize(call, first)
         grant = call.identity.grant if call else None
-        # A namespace's token may adopt only a session that can have been opened without a token. Such a session
-        # predates the switch to ENFORCE, and outlives it by at most its TTL. Any other belongs to a wider grant.
+        # A worker whose token covers one namespace may *adopt* (resume and restrict) an unrestricted session only if
+        # that session may have been opened without a token. Such a session predates the switch to ENFORCE, and outlives
+        # it by at most its TTL. Any other unrestricted session belongs to a grant for all namespaces.
         adopts_until_ms = call.guard.open_until_ms(self._settings.session_ttl_ms) if call else 0
         if not await stream.hello(first, grant, adopts_until_ms=adopts_until_ms):
             # The session has ended. Block until cancelled: the writer closes the stream after it has notified the

@@ -62,7 +62,8 @@ def _bind_default(config: NodeConfig) -> socket.socket:
 
 def _bind(host: str, port: int) -> socket.socket:
     if host in ("*", "::"):
-        # As on the peer port, both mean every address of every family that the kernel has.
+        # As on the peer port, "*" and "::" mean all IPv4 addresses and, if the kernel supports them, all IPv6
+        # addresses.
         host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:

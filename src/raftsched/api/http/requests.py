@@ -122,7 +122,7 @@ def _refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
     _refuse_empty_namespace(message, document)
     is_operator = isinstance(message, access_pb2.CreateGrantRequest) and message.grant.role == access_pb2.ROLE_OPERATOR
     if is_operator and "queues" in document and not document["queues"]:
-        # An operator's default is all queues.
+        # An empty list would count as unset, which gives the role `operator` all queues.
         raise invalid(("queues",), _EMPTY)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return

@@ -164,8 +164,8 @@ async def _openapi(_request: web.Request) -> web.Response:
 def _logged_path(request: web.Request) -> str:
     """Returns the path without secrets.
 
-    A grant's name is always left out. A caller may have sent the token in its place, and a node knows only the hashes
-    of tokens that it has not generated.
+    A grant's name is always masked, because a caller may have sent the token instead of the name. The node could not
+    recognize every token in the text: of those that it has not generated, it knows only the hashes.
     """
     return f"{_GRANTS}{masking.MASK}" if request.path.startswith(_GRANTS) else masking.mask(request.path)
 

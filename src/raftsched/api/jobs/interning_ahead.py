@@ -1,7 +1,8 @@
-"""Moves the costly part of a very diverse batch out of its log entry, into InternProfiles commands before it.
+"""Stores the profiles (job settings) of a batch of new jobs in advance, if the batch has many distinct ones.
 
-New settings, such as a queue for each job, cost the core thread twenty times as much as the job itself. The batch's own
-command is unchanged. So it stays atomic, and is merely slower if a sweep removes the profiles first.
+Storing new settings, as when each job has its own queue, costs the core thread twenty times as much as storing the job.
+InternProfiles commands spread that work over earlier log entries. The command that creates the jobs is unchanged, so it
+stays atomic, and is merely slower if a sweep removes the profiles first.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -15,7 +16,7 @@ def profiles_of(command: command_pb2.Command) -> list[bytes]:
 
 
 def interning_commands(profiles: list[bytes]) -> list[command_pb2.Command]:
-    """Returns the commands to submit first. There are none if the profiles differ mainly in tenant and key."""
+    """Returns the commands to submit first; none if the profiles differ mainly in tenant and concurrency key."""
     most = limits.INTERNED_AT_ONCE
     if len({profile_rows.split(one)[0] for one in profiles}) <= most:
         return []

@@ -126,7 +126,8 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                 demand=running + leasable, running=running, leasable=leasable, index=view.state().applied_index
             )
 
-        # The store commits later than the counts above change. An older view would count fired jobs again as unfired.
+        # Wait for a view that is as new as the in-memory counts above, which change before the store commits. With an
+        # older view, a job that has just fired would count twice: as ready and as unfired.
         return await self._gate.read(read_view, job_pb2.ReadOptions(min_index=machine.applied_index), context)
 
     async def PauseQueue(

@@ -32,7 +32,7 @@ class SimpleCron:
     canonical: bytes
     # The serialized NewSchedule message, without ticks.
     without_ticks: bytes
-    # Every tick that a table needs which is made during the period.
+    # Enough ticks to start a tick table at any time in the entry's period.
     ticks_ms: Sequence[int]
 
     def fill(self, new: command_pb2.NewSchedule, now_ms: int) -> None:

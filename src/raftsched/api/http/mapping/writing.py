@@ -35,7 +35,8 @@ def document_of(message: Any) -> dict[str, Any]:
         if isinstance(value, bytes):
             document |= _forms(key, value, getattr(message, "content_type", ""))
             if getattr(message, "encoding", None) in _RAW_ENCODINGS:
-                # Text that parses as JSON has the plain key too, where programs for earlier releases read it.
+                # The data was not encoded as JSON, so add its base64 and text forms. If it happens to parse as JSON,
+                # that form stays too, because programs for earlier releases read it.
                 document |= _raw_forms(key, value)
         else:
             document[key] = value
