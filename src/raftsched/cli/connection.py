@@ -83,8 +83,8 @@ class _QueuedWarnings(logging.Handler):
 def warnings_shown(*, as_json: bool) -> Iterator[None]:
     """Prints the SDK's warnings about unreachable nodes and an ignored token file on standard error.
 
-    With `as_json`, a command that fails may print only the JSON error document there. The former warnings are then
-    suppressed, and the latter waits until the command has succeeded.
+    With `as_json`, a command that fails may print only the JSON error document there. Warnings about nodes are then
+    suppressed, and the warning about the token file waits until the command has succeeded.
     """
     handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
     about_token = _QueuedWarnings() if as_json else handler

@@ -26,7 +26,11 @@ def cluster_admins(client: SyncClient) -> list[Grant]:
 
 
 def warn_if_all_expire(admins: Iterable[Grant]) -> None:
-    """A person or a certificate that never expires does not prevent the warning, since it may be unable to sign in."""
+    """Prints a warning if every admin token has an expiry time.
+
+    A permanent grant to a person or certificate does not prevent the warning, since that admin may be unable to sign
+    in.
+    """
     ends = [one.expire_time for one in admins if one.kind == GrantKind.TOKEN or one.expire_time]
     if ends and all(ends):
         click.echo(

@@ -24,7 +24,7 @@ _MODE_DESCRIPTIONS = {
     AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and would-be refusals are only recorded",
     AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
 }
-# A node that enforces roles may do so by its own settings, while the other nodes are open.
+# This text speaks only of one node, which may enforce roles by its own settings while the other nodes are open.
 _NODE_ENFORCES = (
     "this node enforces roles: callers without one are refused; `raftsched cluster status` checks all nodes"
 )
@@ -60,7 +60,7 @@ def observe(connection: Connection) -> None:
         mode = client.who_am_i(linearizable=True).mode
         status = client.status(linearizable=True)
         if status.protection and any(gap.kind == ProtectionGapKind.ROLES for gap in status.protection.gaps):
-            # The responding node may enforce roles by its own settings, while others do not.
+            # Use the cluster's mode: the responding node may enforce roles by its own settings, while others do not.
             mode = status.protection.access_mode
         if mode == AccessMode.OPEN:
             client.set_access_mode(mode := AccessMode.OBSERVE)
@@ -109,7 +109,7 @@ def enforce(connection: Connection) -> None:
       raftsched auth enforce
     """
     with connection.client() as client:
-        # Ask first: a caller without a token may switch enforcement on, but cannot read the status afterwards.
+        # Read the status first: a caller without a token may switch enforcement on, but cannot read afterwards.
         protection = _protection(connection, client)
         admins = cluster_admins(client)
         client.set_access_mode(AccessMode.ENFORCE)

@@ -94,7 +94,8 @@ def create(
         raise click.BadParameter(str(error), param_hint="--from-file") from None
     arguments = grant_arguments(options)
     overlap = None if overlap_ms is None else timedelta(milliseconds=overlap_ms)
-    # The token is generated here, so that it is not lost with the response to a call that has revoked the old one.
+    # The token is generated here rather than by the node. Otherwise, if the response to --replace were lost, the old
+    # token would be revoked and the new one unknown.
     secret = given or new_token()
     with connection.client() as client:
         before = visible_grants(client) if replace else []
@@ -109,7 +110,8 @@ def create(
                     raise
                 created = _replace_in_two_calls(connection, client, name, secret, arguments)
             except Unauthenticated:
-                # If the caller replaces its own token and the response is lost, the client's retry is refused.
+                # If the caller replaces its own token and the response is lost, the client's retry is refused. The
+                # replacement has then succeeded if the cluster knows the new token.
                 if not replace or given or (grant := _grant_of(connection, secret)) is None:
                     raise
                 created = NewToken(token=secret, grant=grant)
@@ -126,7 +128,8 @@ def create(
             _print_token(connection, created, created.token)
         if not connection.as_json:
             click.echo(f"{words}; the token cannot be shown again", err=True)
-    # Warnings follow the token, which a failure of standard error would otherwise lose.
+    # Warnings are printed after the token, so that a failed write to standard error cannot keep the token from being
+    # shown.
     _warn_of_remaining_admins([*filter(is_cluster_admin, before)], name, created.grant)
     if old:
         warn_of_reset_scope(old, created.grant, options)

@@ -105,7 +105,7 @@ class _Source:
     request: cluster_pb2.BackupRequest
     credentials: grpc.ChannelCredentials | None
     show: Show
-    # From the node that was asked last. None if its release is older than 0.4.0.
+    # The summary of the backup's contents, from the node that was asked last. None if that node is older than 0.4.0.
     contents: cluster_pb2.BackupContents | None = None
 
     @contextmanager

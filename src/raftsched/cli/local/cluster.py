@@ -182,7 +182,7 @@ class LocalCluster(ProcessCluster):
         super().__init__(directory, cluster_id, addresses, arguments, probe)
 
     def _check_ports(self) -> None:
-        """Also raises PortMismatch."""
+        """Raises PortMismatch if the cluster was created with other ports, and PortTaken if a port is in use."""
         record = self.directory / "ports"
         begun_with = [int(port) for port in record.read_text().split()] if record.exists() else self._ports
         if begun_with != self._ports:

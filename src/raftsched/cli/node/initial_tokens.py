@@ -56,7 +56,7 @@ def initial_grant(name: str, table: Any) -> PutGrant:
         raise InvalidField('must be a list of queues, such as ["default"]', field="queues")
     grant = access_pb2.Grant(name=name, role=_ROLES[role], namespace=namespace, queues=queues)
     try:
-        # The time matters only for a grant that expires, and these do not.
+        # `now_ms` matters only for a grant that expires, and initial grants never do.
         grant = validated_grant(access_pb2.CreateGrantRequest(grant=grant), now_ms=0)
     except InvalidField as error:
         raise InvalidField(error.message, field=error.field.removeprefix("grant.")) from None

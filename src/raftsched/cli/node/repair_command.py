@@ -68,7 +68,10 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
 
 @contextmanager
 def stopped_node(data_dir: Path) -> Iterator[None]:
-    """Locks a node's data directory for the block. Raises Failure, also for the block's OtherFormat or OSError."""
+    """Locks a node's data directory for the `with` block, or raises Failure.
+
+    An OtherFormat or OSError from inside the block is converted to Failure too.
+    """
     try:
         if not (data_dir / identity.NAME).exists():
             raise Failure(f"{data_dir} is not the data directory of a node: it has no {identity.NAME}")

@@ -93,7 +93,8 @@ class ClusterDirectory:
             for name, token in tokens.items():
                 ca_file = self.authority if name == ADMIN else plan.ca_path or self.authority
                 _write(draft / f"{name}.env", _environment(plan.nodes, ca_file, token), _SECRET)
-            # Of two concurrent commands, one fails at "certs": a directory cannot replace another that has files.
+            # If two commands run at once, one fails to rename "certs", because a rename cannot replace a directory that
+            # has files.
             for name in names:
                 (draft / name).rename(self.path / name)
         sync_directory(self.path)

@@ -214,7 +214,7 @@ def worker(
 
 
 def _register_schedules(app: Worker) -> None:
-    # Code that no worker could serve must not change the schedules.
+    # Run a worker's startup checks first, so that an application that cannot start does not change the schedules.
     app._check_for_serving()
     lines = [f"{effect.name}: {effect.outcome.lower().replace('_', ' ')}" for effect in app.register_schedules()]
     click.echo("\n".join(lines) or "the application has no schedules")

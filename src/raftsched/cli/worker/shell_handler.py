@@ -72,7 +72,8 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
         "RAFTSCHED_TOKEN": str(context.token),
         "RAFTSCHED_IDEMPOTENCY_KEY": context.idempotency_key,
     }
-    # RAFTSCHED_TOKEN is taken by the fencing token, so the job's access token moves to where the SDKs then look for it.
+    # In a shell job, RAFTSCHED_TOKEN holds the fencing token. If the payload sets that variable to an access token, the
+    # command gets it in SHELL_JOB_VARIABLE instead, which the SDKs read inside shell jobs.
     if access_token := shell.env.get("RAFTSCHED_TOKEN"):
         environment[SHELL_JOB_VARIABLE] = access_token
     notes, decode = context.open_notes(), codecs.getincrementaldecoder("utf-8")("replace").decode
