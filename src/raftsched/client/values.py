@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, field
 from datetime import datetime, timedelta
 from enum import StrEnum
-from typing import Any
+from typing import Any, Protocol
 
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import Backoff as Backoff
@@ -20,6 +20,13 @@ from raftsched.client.policies import RetryPolicy as RetryPolicy
 from raftsched.client.progress import Progress
 from raftsched.client.runs import Run
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
+
+
+class JobHandle(Protocol):
+    """The handle of a job, such as the result of `Task.send`."""
+
+    @property
+    def job_id(self) -> int: ...
 
 
 class JobState(StrEnum):
@@ -119,7 +126,7 @@ class JobSpec:
         delay: Runs the job once, this long after its registration by the cluster's clock.
         cron: Runs the job at each tick of this expression: five fields, or six with seconds first.
         every: Runs the job at this interval, 1 s to 10 years.
-        depends_on: Runs the job after the upstream jobs with these ids or names, up to 500.
+        depends_on: Runs the job after the upstream jobs with these ids, names or task handles, up to 500.
 
     Details of the schedule:
         start: No tick comes before this time, and an interval counts from it. Default: the time of registration.
@@ -186,7 +193,7 @@ class JobSpec:
     gap: GapPolicy = GapPolicy.UNSPECIFIED
     fold: FoldPolicy = FoldPolicy.UNSPECIFIED
     calendars: Sequence[CalendarUse | str] = ()
-    depends_on: Sequence[int | str] = ()
+    depends_on: Sequence[int | str | JobHandle] = ()
     rule: DependencyRule = DependencyRule.UNSPECIFIED
     payload: Any = None
     content_type: str = ""

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, timedelta
+from typing import cast
 
 from google.protobuf.message import Message
 
@@ -144,9 +145,14 @@ def set_rule(message: Message, rule: values.DependencyRule) -> None:
         assign(message, "rule", f"DEPENDENCY_RULE_{member_name(values.DependencyRule, rule, 'rule')}")
 
 
-def _set_upstreams(dependencies: job_pb2.Dependencies, upstreams: Iterable[int | str]) -> None:
+def upstream_keys(upstreams: Iterable[int | str | values.JobHandle]) -> tuple[int | str, ...]:
+    """Returns a copy of `depends_on` in which job ids replace handles. Raises InvalidField or NotSentYet."""
     if isinstance(upstreams, str | bytes) or not isinstance(upstreams, Iterable):
-        raise InvalidField("must be a sequence of ids and names", field="depends_on")
-    for position, upstream in enumerate(upstreams):
+        raise InvalidField("must be a sequence of ids and names, or of handles", field="depends_on")
+    return tuple(cast("int | str", getattr(one, "job_id", one)) for one in upstreams)
+
+
+def _set_upstreams(dependencies: job_pb2.Dependencies, upstreams: Iterable[int | str | values.JobHandle]) -> None:
+    for position, upstream in enumerate(upstream_keys(upstreams)):
         with counted_from(position):
             extend(dependencies, "job_names" if isinstance(upstream, str) else "job_ids", [upstream], "depends_on")

@@ -2,18 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any, Protocol, TypedDict
+from typing import Any, TypedDict
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.policies import CatchUpPolicy, DependencyRule, JitterMode, OverlapPolicy, Retention, RetryPolicy
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
-
-
-class JobHandle(Protocol):
-    """The handle of a job, such as the result of `Task.send`."""
-
-    @property
-    def job_id(self) -> int: ...
+from raftsched.client.values import JobHandle
 
 
 class SharedSettings(TypedDict, total=False):

@@ -11,6 +11,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import ExecutionFinished, InvalidField, JobNotFound, JobRunning
 from raftsched.client.messages import convert
+from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
@@ -288,10 +289,7 @@ def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:
     """
     if "depends_on" not in settings:
         return settings
-    upstreams = settings["depends_on"] or ()
-    if isinstance(upstreams, str | bytes) or not isinstance(upstreams, Iterable):
-        raise InvalidField("must be a sequence of ids and names, or of handles", field="depends_on")
-    return settings | {"depends_on": tuple(getattr(one, "job_id", one) for one in upstreams)}
+    return settings | {"depends_on": upstream_keys(settings["depends_on"] or ())}
 
 
 def send_calls(

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftsched.client import DependencyRule, InvalidField, JobFinished, JobNotFound, Worker, current_context
+from raftsched.client import DependencyRule, InvalidField, JobFinished, JobNotFound, JobSpec, Worker, current_context
 from raftsched.testing import LocalCluster
 
 app = Worker(["127.0.0.1:1"])
@@ -80,3 +80,10 @@ def test_a_cancel_can_be_repeated_after_the_execution_was_cancelled(cluster: Loc
     cluster.client.cancel_execution(cluster.client.get(sent.job_id).last_execution_id)
     sent.cancel()
     assert sent.state() == "CANCELLED"
+
+
+def test_a_client_takes_handles_as_upstreams(cluster: LocalCluster) -> None:
+    sent = count.send()
+    assert cluster.client.create("last", depends_on=[sent]).depends_on == (sent.job_id,)
+    (job,) = cluster.client.create_many([JobSpec("last", depends_on=[sent])])
+    assert cluster.client.get(job).depends_on == (sent.job_id,)
