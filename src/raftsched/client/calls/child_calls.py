@@ -9,7 +9,7 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
-from raftsched.client.messages.results import encode_result, encodings_of
+from raftsched.client.messages.results import encode_result, encodings_of, to_compact_json
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2
 
@@ -42,7 +42,8 @@ class ChildCalls(ClientPart):
 
     async def _signal(self, signal: str, value: Any, /, **receiver: Any) -> bool:
         try:
-            encoded = encode_result(value, "is")
+            # The cluster compares a repeated signal by its bytes, and REST, Go and TypeScript write no spaces.
+            encoded = encode_result(value, "is", to_compact_json)
         except PlainFailure as failure:
             raise InvalidField(str(failure), field="value") from None
         request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))

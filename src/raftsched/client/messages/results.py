@@ -16,6 +16,7 @@ _BYTES = (bytes, bytearray, memoryview)
 _PLAIN_VALUES = (dict, list, int, float, bool)
 # One shared encoder is faster, because `json.dumps` with options creates a new one for each call.
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
+to_compact_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
 class EncodedResult(bytes):
@@ -69,7 +70,9 @@ def encodings_of(results: Sequence[bytes]) -> list[execution_pb2.ResultEncoding]
     return [getattr(result, "encoding", _NoValue.encoding) for result in results]
 
 
-def encode_result(result: object, what: str = "the handler returned") -> bytes:
+def encode_result(
+    result: object, what: str = "the handler returned", to_json: Callable[[Any], str] = _to_json
+) -> bytes:
     """Encodes a result: bytes unchanged, a str as UTF-8, None as empty, and anything else as JSON.
 
     Returns an EncodedResult. A result that is already encoded keeps its encoding.
@@ -87,7 +90,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
         if type(result) not in _PLAIN_VALUES:
             reject_unevaluated(result, what)
         try:
-            encoded = JsonResult(_to_json(result).encode(errors="replace"))
+            encoded = JsonResult(to_json(result).encode(errors="replace"))
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
                 f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",
