@@ -14,7 +14,7 @@ from raftsched.api.http.problems import Place, invalid
 from raftsched.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import similar_keys
-from raftsched.v1 import execution_pb2
+from raftsched.v1 import execution_pb2, job_pb2
 
 # The services have lower limits on their lists, but see a request only after it is built. This bound keeps a small body
 # with a million empty objects from allocating a million messages first.
@@ -44,6 +44,10 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
     message_type = message.DESCRIPTOR
     known, shape = keys_of(message_type), shape_of(message_type)
     is_job = message_type.name == "Job"
+    if message_type.name == "CreateJobRequest":
+        document = _now_without_upstreams(document)
+    elif message_type.name == "BatchCreateJobsRequest" and isinstance(document.get("jobs"), list):
+        document = document | {"jobs": [_now_without_upstreams(job) for job in document["jobs"]]}
     inner: dict[str, dict[str, Any]] = {}
     for key, value in document.items():
         if key in shape.members:
@@ -150,6 +154,15 @@ def _bytes(value: Any, place: Place) -> Any:
 def _check_same(before: Any, wanted: Any, place: Place) -> None:
     if before and before != wanted:
         raise invalid(place, "another part of the request gives this field a different value; give it only once")
+
+
+def _now_without_upstreams(job: Any) -> Any:
+    """Lets a new job run at once if an empty `depends_on` is its only schedule. An update must not reschedule so."""
+    if not isinstance(job, dict) or job.get("depends_on") != []:
+        return job
+    known, schedules = keys_of(job_pb2.Job.DESCRIPTOR), job_pb2.Job.DESCRIPTOR.oneofs_by_name["schedule"].fields
+    given = [key for key, value in job.items() if value is not None and key in known and known[key][0] in schedules]
+    return job | {"delay": "0s"} if given == ["depends_on"] else job
 
 
 def _check_type(job: Any, given: Any, place: Place) -> None:
