@@ -59,6 +59,10 @@ def test_a_tree_is_shown_and_filtered() -> None:
         assert "bounce" not in cli.text(group, "list", "--parent", "2")
 
 
+def test_a_bulk_delete_says_why_children_stay() -> None:
+    assert "its parent still needed it" in cli.run("job", "delete", "--parent", "1", "--yes").stdout
+
+
 def test_one_command_cancels_parents_before_their_children() -> None:
     with SyncClient([ADDRESS]) as client:
         assert [*downstreams_first(client, [4, 1, 2])] == [1, 2, 4]
