@@ -156,7 +156,7 @@ class CoreGate:
         caller = caller_of(context)
         trace = trace_of(context)
         for command in commands:
-            command.trace = trace
+            command.trace = trace or command.trace
             attach_audit(command, caller, self._core.store)
 
     async def refusals(

@@ -21,6 +21,8 @@ class ParentSettings(NamedTuple):
     namespace: str
     tenant: str
     labels: Mapping[str, str]
+    # Applies only if the call has no trace context of its own, as from a worker that does not trace.
+    trace: str
 
 
 def spawn_command(request: child_pb2.SpawnChildrenRequest) -> command_pb2.Command:

@@ -15,7 +15,7 @@ from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, LeaseOver
-from raftsched.state.queries.children import list_children
+from raftsched.state.queries.children import list_children, trace_to_inherit
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import Signalled, Spawned, WaitChecked
@@ -37,7 +37,9 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         command, jobs = commands.spawn_command(request), request.jobs
         await require_level(levels.LEVEL_4, self._gate, context)
         if jobs:
-            convert = partial(commands.page_of, jobs, await self._parent(request, context), self._wall_ms())
+            parent = await self._parent(request, context)
+            command.trace = parent.trace
+            convert = partial(commands.page_of, jobs, parent, self._wall_ms())
             page = await run_until_abandoned(convert) if len(jobs) >= THREAD_FROM_JOBS else convert()
             command.spawn_children.create.CopyFrom(page)
         spawned = await self._gate.submit(command, context, ops=max(1, len(jobs)))
@@ -53,7 +55,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             record = get_execution(view, request.execution_id)
             if record is None or record.row.token != request.token or not (job := get_job(view, record.row.job)):
                 return None
-            return commands.ParentSettings(record.profile.namespace, record.profile.tenant, job.row.labels)
+            trace = trace_to_inherit(view, request.execution_id, record.row)
+            return commands.ParentSettings(record.profile.namespace, record.profile.tenant, job.row.labels, trace)
 
         with self._gate.core.store.read() as view:
             parent = read(view)

@@ -13,6 +13,8 @@ from raftsched.store.executions import families, shared_attempts
 from raftsched.store.executions.families import Counts, Family, Spawn, Wait
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.dependency_rows import is_recurring
+from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
 
 # A page ends after it has examined this many children, or has reached this size.
@@ -38,6 +40,18 @@ def parent_of(view: View, job: int) -> Family | None:
     """Returns the family in which the job is a child. Its `job` and `execution` are the parent."""
     found = families.range_of(view, job)
     return families.get(view, found.family) if found else None
+
+
+def trace_to_inherit(view: View, execution: int, row: rows.ExecutionRow) -> str:
+    """Returns the trace context of the execution's trigger or one-off job, or "".
+
+    That of a recurring job is left out, because its trace would grow forever.
+    """
+    job_key = keys.pack_id(row.job)
+    trace = view.get(view.tables.traces, OF_EXECUTION + keys.pack_id(execution))
+    if trace is None and (job_row := job_table.get(view, job_key)) and not is_recurring(view, job_key, job_row):
+        trace = view.get(view.tables.traces, OF_JOB + job_key)
+    return trace.decode() if trace else ""
 
 
 def counts_of(view: View, execution: int) -> Counts | None:

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.client import AccessMode, Client, JobNotFound, Role
 from raftsched.model import levels, limits
-from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
+from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, child_pb2, child_pb2_grpc, execution_pb2, job_pb2
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.children.support import PART, Parent, start
 from tests.unit.api.http.support import serving_http
@@ -113,6 +113,43 @@ async def test_rest_sends_typed_signals_and_pages_children(api: Api, parent: Par
             assert expected.items() <= checked.items()
         records = (await http.ok(f"GET /api/audit?action=job.signal&job_id={parent.job}"))["items"]
     assert [record["changes"][-1]["after"] for record in records] == ["2 bytes"] * 2
+
+
+async def test_rest_and_python_send_the_same_signal(api: Api, sdk: Client, parent: Parent) -> None:
+    value = {"name": "Zoë", "amounts": [1, 2.5]}
+    async with serving_http(api) as http:
+        await http.ok("POST /api/jobs/order:signal", {"signal": "paid", "value": value})
+    assert not await sdk.signal(parent.job, "paid", value)
+
+
+@pytest.mark.parametrize(
+    ("recurs", "traced", "expected"),
+    [
+        (False, ["create"], ["create"]),
+        (False, ["create", "spawn"], ["spawn"]),
+        (True, ["create"], []),
+        (True, ["create", "trigger"], ["trigger"]),
+    ],
+)
+async def test_children_of_an_untraced_spawn_join_their_parents_trace(
+    api: Api, recurs: bool, traced: list[str], expected: list[str]
+) -> None:
+    def headers(call: str) -> list[tuple[str, str]]:
+        return [("traceparent", f"00-{'a' * 32}-{'b' * 16}-01"), ("tracestate", f"by={call}")] if call in traced else []
+
+    schedule = {"cron": {"expression": "0 0 1 1 *"}} if recurs else {"delay": {}}
+    await api.jobs.CreateJob(job_pb2.CreateJobRequest(job={"handler": "h", **schedule}), metadata=headers("create"))
+    if recurs:
+        await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=1), metadata=headers("trigger"))
+    api.core.fire()
+    session = api.core.open_session()
+    spawn = child_pb2.SpawnChildrenRequest(
+        execution_id=1, token=api.core.lease(session).token, upload=1, last=True, jobs=[{"handler": "h"}]
+    )
+    await child_pb2_grpc.ChildServiceStub(api.channel).SpawnChildren(spawn, metadata=headers("spawn"))
+    api.core.fire()
+    child = api.core.lease(session)
+    assert (list(child.jobs), [one.tracestate for one in child.traces]) == ([2], [f"by={call}" for call in expected])
 
 
 async def test_full_disks_refuse_only_new_spawns(parent: Parent) -> None:
