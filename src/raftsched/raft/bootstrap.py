@@ -54,7 +54,7 @@ class Bootstrap:
             return ""
         if self._roster.has_seen_newer_membership:
             return "a member of an existing cluster has connected"
-        # A restore is itself the request for a new cluster.
+        # A restored node does not wait, because restoring a backup is itself a request for a new cluster.
         if self._is_restored:
             return ""
         if config.new_cluster is not None:
@@ -87,7 +87,7 @@ class Bootstrap:
     def check(self) -> None:
         """Raises InvalidField if this node has already bootstrapped, and then a member of an existing cluster connects.
 
-        That stops the node before its unrelated log can mislead the existing cluster. `check_restore` applies too.
+        That stops the node before its unrelated log can mislead the existing cluster. It also calls `check_restore`.
         """
         self.check_restore(self._roster.seen_membership_index)
         # A sole member appends every membership change itself, so a newer membership must be from another cluster.

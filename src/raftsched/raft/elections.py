@@ -147,7 +147,7 @@ class Elections:
             )
 
     def _needs_every_member(self) -> bool:
-        """Whether the pre-vote has a majority only with nodes that have not joined, and is not unanimous yet."""
+        """Whether the pre-vote is not unanimous yet, and has a majority only if nodes that have not joined count."""
         membership, votes = self._roster.membership, self._pre_votes
         return len(self._trusted(votes)) < membership.quorum <= len(votes.keys() & membership.voters)
 

@@ -28,7 +28,7 @@ logger = logging.getLogger(__name__)
 
 # The interval between term queries to a member that has not responded.
 QUERY_EVERY_S = 0.1
-# No real term or worker session id is this large, so numbers from here on can serve as ones that do not exist.
+# No real term or worker session id is this large, so a message can use such a number without matching a real one.
 UNUSED = 1 << 63
 
 
@@ -98,9 +98,9 @@ class Recovery:
             # to commit its own barrier entry, which it may not acknowledge.
             is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
             # The node notices its barrier only by applying that entry. So the barrier is sent only once the node is
-            # close, when it can no longer arrive inside a snapshot. While the node stays close, it sends further
-            # barriers. Each advances the commit index, until the node is far enough behind to acknowledge again, after
-            # which the leader sends it more entries.
+            # that close to the commit index, when the barrier can no longer arrive inside a snapshot. While the node
+            # stays close, it sends further barriers. Each advances the commit index, until the node is far enough
+            # behind to acknowledge again, after which the leader sends it more entries.
             self._wants_barrier |= is_close
             return not is_close
         # The leader's commit index may be outdated early in its term. But an entry of the leader's own term comes after

@@ -206,9 +206,10 @@ class Replica:
 
     @property
     def may_lead_as_last_resort(self) -> bool:
-        """Whether this node may campaign despite `may_lead`, after a candidate with an outdated log asked for its vote.
+        """Whether this node may campaign even if `may_lead` is false, once an outdated candidate asks for its vote.
 
-        This node must refuse that vote, so it may be the only one that can win.
+        That candidate's log is behind this node's. This node must refuse the vote, so it may be the only one that can
+        win.
         """
         return self._elections.may_lead_as_last_resort
 
@@ -274,10 +275,10 @@ class Replica:
 
     @property
     def has_cluster_state(self) -> bool:
-        """Whether the state, once it has reached `commit_index`, is one at which this node was current.
+        """Whether the state will be complete, though perhaps stale, once `commit_index` is applied.
 
-        That is so if the node has joined, or if its log continues a whole state, such as a leader's snapshot. It is not
-        so while an empty disk is filled entry by entry, or while a state that `repair` removed awaits its snapshot.
+        That is so if `has_joined` is true, or if the log starts from a whole state, such as a leader's snapshot. It is
+        not so while an empty disk is filled entry by entry, or while a state that `repair` removed awaits its snapshot.
         """
         return (self._log.joined or self._log.base_index > 0) and not self._snapshots.is_needed
 

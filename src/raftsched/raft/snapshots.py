@@ -57,8 +57,8 @@ class Snapshots:
     one. Otherwise the leader's library would assume that the snapshot is installed, and the follower's would ignore a
     failure to load it.
 
-    Invariant: compaction never passes `StateCommits.safe_index`, the index below which no power loss can take the
-    state. So the state can always be continued from the log.
+    Invariant: compaction never passes `StateCommits.safe_index`, the applied index that survives any power loss. So the
+    state can always be continued from the log.
 
     `Replica` and the library call this class, only on the core thread.
     """
