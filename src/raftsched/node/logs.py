@@ -36,7 +36,8 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
     """Returns a formatter that renders a record as one event, with its `extra` fields and those in `common`."""
 
     def add_common(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-        # Another handler's formatter leaves these on the record, where they look like `extra` fields.
+        # Another handler's formatter may leave these on the record. They are dropped, or they would be logged as
+        # `extra` fields.
         for name in ("message", "asctime"):
             event.pop(name, None)
         return {**event, **common}

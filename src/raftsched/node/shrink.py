@@ -35,7 +35,7 @@ def shrink(data_dir: Path) -> Shrunk:
         try:
             # A store that has applied no entry has nothing to gain, and `install` would refuse its copy.
             if store.copy_to(copy).applied_index:
-                # The command may run as root, and the node as another user.
+                # The copy gets the old file's owner, because this command may run as root and the node as another user.
                 os.chown(copy, old.st_uid, old.st_gid)
                 shutil.copymode(data, copy)
                 with store.read() as view, store.readahead.scanning(), read_copy(copy) as copied:

@@ -282,7 +282,10 @@ class _Throttle:
         self._must_stay_free = shutil.disk_usage(directory).free // 2
 
     def __call__(self, asleep: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
-        """`asleep` wraps each sleep. The state's scan uses it to suspend its request for readahead meanwhile."""
+        """Sleeps or raises if that is due.
+
+        Each sleep runs inside `asleep()`, with which the state's scan suspends its request for readahead.
+        """
         if self._rest_per_work > 0:
             worked_s = time.monotonic() - self._since_s
             if worked_s >= STRETCH_S:

@@ -126,8 +126,9 @@ class AlarmWatch:
         The period is a third of the grant's life, so that the rotation of a short-lived token resolves the alarm. It is
         at least an hour, and at most the notice period of certificates.
 
-        The caller keeps only the first alarms. So valid grants come before expired ones, and long-lived ones first:
-        many short-lived tokens must not hide the end of one that somebody has to rotate by hand.
+        The caller keeps only the first MAX_EXPIRING_GRANTS alarms. So valid grants come before expired ones, and within
+        both groups the longest-lived come first. Otherwise many short-lived tokens could hide the expiry of a token
+        that somebody has to rotate by hand.
         """
         if self._machine.level < levels.LEVEL_4:
             return
@@ -147,7 +148,8 @@ class AlarmWatch:
             alarm = Alert(
                 kind=alert_pb2.ALERT_KIND_GRANT_EXPIRING, namespace=grant.namespace, grant=grant.name, message=message
             )
-            # An open alarm about an earlier grant of this name must be resolved first, since its date is wrong.
+            # An open alarm about an earlier grant of this name shows the wrong date. Yielding nothing resolves that
+            # alarm, and a later check raises the new one.
             if self._machine.alerts.alarms.get(subject_of(alarm), alarm).message == message:
                 yield alarm
 

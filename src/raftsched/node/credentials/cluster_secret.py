@@ -36,5 +36,8 @@ def read_secrets(content: bytes) -> tuple[str, ...]:
 
 
 def _is_comment(line: str) -> bool:
-    """A secret may begin with "#" too. A rule such as "####" or "#---" is never one, since anybody could guess it."""
+    """Whether the line begins with "#" and is not a valid secret, which may begin with "#" too.
+
+    A separator such as "####" or "#---" is always a comment, since anybody could guess it.
+    """
     return line.startswith("#") and not (_SECRET.fullmatch(line) and re.search(r"[A-Za-z0-9]", line))

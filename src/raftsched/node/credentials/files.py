@@ -31,7 +31,8 @@ class CredentialStatus:
     requires_secret: bool = field(default=False, kw_only=True)
     # The ids of its cluster secrets, as the peer handshake sends them in the clear.
     secret_ids: tuple[bytes, ...] = field(default=(), kw_only=True)
-    # The files that the node has refused, and those that it uses although they fail. `warnings` has them too.
+    # The files that the node has refused, and those that it uses although they fail a required check (rehearsal.py).
+    # `warnings` has a sentence for each.
     problems: tuple[UnusableFile, ...] = ()
 
 
@@ -42,7 +43,10 @@ class Credentials:
     """
 
     def __init__(self, config: NodeConfig) -> None:
-        """Loads and rehearses the files, which blocks. Raises OSError, which names a file that cannot be loaded."""
+        """Loads the files, and *rehearses* the TLS files: tries them in real handshakes (rehearsal.py).
+
+        It blocks. Raises OSError, which names a file that cannot be loaded.
+        """
         self._config = config
         self._node_id = config.node_id
         self.tls = watch_tls(config.tls) if config.tls else None

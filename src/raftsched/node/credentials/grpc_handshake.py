@@ -21,14 +21,15 @@ _KEY_TYPES = "it supports RSA, P-256 and P-384 keys"
 
 
 def check_grpc(tls: NodeTls, own_host: str) -> None:
-    """Makes one call to a temporary server on the loopback interface, which has no methods. Raises UnusableFile."""
+    """Tries the files in one call to a temporary gRPC server on the loopback interface. Raises UnusableFile."""
     pair, roots = tls.pair, tls.pair.leaf
-    # If OpenSSL finds a chain to the bundle, gRPC must find it too.
+    # The test client trusts the CA bundle if OpenSSL finds a chain to it, so that gRPC must find that chain too.
+    # Otherwise the client trusts the node's certificate directly.
     with suppress(UnusableFile):
         handshake.check_issuer(pair, tls.bundle)
         roots = tls.bundle.pem
-    # The node's certificate may be only for servers, so the caller has its own. The server trusts it only if gRPC has
-    # read the whole bundle before it.
+    # The node's certificate may be valid only for servers, so the test client gets a self-signed one. It is appended to
+    # the server's CA bundle, so the handshake succeeds only if gRPC can read that bundle to its end.
     caller_key, caller = _self_signed()
     serving = grpc.ssl_server_credentials([(pair.key, pair.chain)], tls.bundle.pem + caller, require_client_auth=True)
     options = [
@@ -52,7 +53,7 @@ def check_grpc(tls: NodeTls, own_host: str) -> None:
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise TimeoutError("the handshake with gRPC timed out") from None
             if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-                # Without the port, a repeated failure has the same text, and is logged once.
+                # The random port is cut from the text, so that a repeated failure looks the same and is logged once.
                 reason = re.sub(rf"^.*:{port}: ", "", error.details() or "")
                 raise UnusableFile(pair.path, "handshake", f"{what} ({reason}); {_KEY_TYPES}") from None
         finally:

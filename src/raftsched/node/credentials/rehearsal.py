@@ -32,7 +32,10 @@ T = TypeVar("T", NodeTls, HttpTls)
 
 @dataclass(frozen=True, slots=True)
 class Check(Generic[T]):
-    """`run` raises UnusableFile. If `is_required`, a failure certainly breaks a port, whoever the clients are."""
+    """A test of one property of TLS files. `run` raises UnusableFile if they fail it.
+
+    `is_required` means that such files certainly break a port, whoever its clients are.
+    """
 
     run: Callable[[T], None]
     is_required: bool = True
@@ -67,7 +70,7 @@ class Rehearsed(Generic[T]):
             self.flaw = self._find_flaw()
 
     def _approve(self, new: T) -> None:
-        """Raises UnusableFile to refuse `new`. Otherwise `new` is about to be used, so its flaw is recorded."""
+        """Raises UnusableFile to refuse `new`. Otherwise `new` is about to be used, so `flaw` is updated for it."""
         in_use, flaws = self._watched.value, []
         for check in self._checks(in_use):
             if problem := check.problem_of(new):
