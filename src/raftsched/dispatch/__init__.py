@@ -4,7 +4,8 @@ A loop only proposes; the state machine checks every command. A loop may therefo
 harm. The loops run on the core thread, which calls their `step` methods. A worker's *credit* is the number of
 executions that it asks for.
 
-* When to fire due jobs: `fire_loop`, and `fire_ahead` during a backlog. Which node fires each shard: `shards`.
+* When to fire due jobs: `fire_loop`, and `fire_ahead` during a backlog.
+* Which node fires each shard: `leader_duties`.
 * When and how much to lease: `lease_loop`, `lease_pace`, `head_start`.
 * The workers' connections, on the event loop: `worker_stream`, `worker_messages`, `worker_hub`.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,

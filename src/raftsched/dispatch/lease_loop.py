@@ -237,8 +237,8 @@ class LeaseLoop:
         Returns None if there is no such stream, and also while the cluster has any suspect.
         """
         if self._machine.has_suspects():
-            # A session may be waiting to become empty, so that a suspect of any of its queues can run there alone. It
-            # must then get no other work, and only `step` checks for that.
+            # A *suspect*, an execution that may have crashed its workers, may have to run alone. A session that waits
+            # for its leases to end for that purpose must get no other work, and only `step` checks for that.
             return None
         for worker_group in self._worker_groups.get(queue, {}).values():
             if worker_group.available and worker_group.handlers.takes(handler, namespace):

@@ -29,15 +29,15 @@ SCANNING_WAIT_S = 0.25
 # threshold is half of LIMIT, because a step also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
-# Steps also speed up when the oldest check in the expiry index is overdue by more than this. A shorter lag is
-# tolerated: a burst of executions adds a check for each job with `max_executions`, and those checks should not compete
-# with the burst.
+# Steps also speed up when the oldest *check*, an item that the expiry index lists for examination, is overdue by more
+# than this. A shorter lag is tolerated: a burst of executions adds a check for each job with `max_executions`, and
+# those checks should not compete with the burst.
 MOST_LAG_MS = 30_000
 # Removals are logged at most this often.
 LOG_EVERY_S = 60.0
 # The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
 PASS_WAIT_S = 10.0
-# The pause after a check that found nothing expired.
+# The pause after the loop has found that no Reclaim is due.
 IDLE_WAIT_S = 2.0
 LONGEST_PASS_WAIT_S = 320.0
 # The pause after a step that failed.
@@ -85,7 +85,7 @@ class ReclaimLoop:
             return None
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
-        # The replicated clock stands still while the cluster is idle.
+        # The wall clock is used if it is later, because the replicated clock stands still while the cluster is idle.
         if not self._machine.reclaim_is_due(self._settings, max(self._clock.wall_ms(), self._machine.now_ms)):
             self._not_before_s = now_s + IDLE_WAIT_S
             return IDLE_WAIT_S

@@ -1,8 +1,8 @@
 """Merges the reports (Ack and Fail commands) of a node's workers while they work off a backlog.
 
-A report costs every node about as much as a hundred of its executions. So, as in a group commit, the reports that
-arrive while earlier ones await the quorum are proposed together. Batches grow with the cluster's load, and a report
-that finds none in flight does not wait. Each report gets the result that it would have got alone.
+On every node, the fixed cost of a report is about that of processing a hundred executions. So, as in a group commit,
+the reports that arrive while earlier ones await the quorum are proposed together. Batches grow with the cluster's load,
+and a report that finds none in flight does not wait. Each report gets the result that it would have got alone.
 """
 
 import asyncio
@@ -45,14 +45,15 @@ class ReportBatcher:
 
     Invariant: reports wait only while `_in_flight` is above 0, and `_timer` is set exactly while reports wait.
 
-    Invariant: no two waiting reports name the same execution. Their order therefore does not matter, and each stale
-    execution in a result belongs to one report.
+    Invariant: no two waiting reports name the same execution. Their order therefore does not matter, and each execution
+    that a result lists as stale (its lease had ended) belongs to one report.
     """
 
     def __init__(self) -> None:
         # The proposed commands that have no result yet.
         self._in_flight = 0
-        # The reports that will form one command, by operation and by the session to which the command is confined.
+        # The reports that will form one command, by operation ("ack" or "fail") and by `Command.session`. That field is
+        # 0 unless the worker's grant is restricted to a namespace or to certain queues.
         self._waiting: dict[tuple[str | None, int], list[Report]] = {}
         # The sessions, the executions and the size of all waiting reports, and how many executions have failed.
         self._sessions: set[int] = set()
@@ -98,7 +99,8 @@ class ReportBatcher:
             self._in_flight -= 1
             for report in reports:
                 if len(reports) > 1 and isinstance(result, Rejected) and isinstance(result.error, InvalidField):
-                    # The command has changed nothing. Only the worker whose report is invalid may get the error.
+                    # The merged command has changed nothing. Each report is proposed again alone, so that only the
+                    # worker whose report is invalid gets the error.
                     self._propose([report])
                 elif isinstance(result, Acknowledged):
                     report.on_result(Acknowledged([stale for stale in result.stale if stale in report.executions]))

@@ -19,7 +19,8 @@ LIMIT = 4_000
 SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
-# The pause after InternProfiles. Its profiles are unused until their batch arrives, so a sweep would undo its work.
+# The pause after InternProfiles, the command that stores the profiles of a large batch of jobs in advance. They are
+# unused until the jobs are created, so a sweep would remove them.
 INTERNED_WAIT_S = 2.0
 # One sweep makes at most this many such pauses, so that a stream of batches cannot starve it.
 MOST_INTERNED_WAITS = 5

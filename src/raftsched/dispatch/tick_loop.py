@@ -29,7 +29,8 @@ from raftsched.store.meta.rewind_rows import RewindRow
 
 logger = logging.getLogger(__name__)
 
-# The bounds of the commands in flight: their ticks, counted in full batches, and their number.
+# No further command is proposed while those in flight have AT_ONCE * EXTEND_TICKS ticks in total, or while
+# SCHEDULES_IN_FLIGHT commands are in flight.
 AT_ONCE = 8
 SCHEDULES_IN_FLIGHT = 128
 # A *candidate* is a time that a cron expression matches, before exclusions and calendars are applied. If those reject
@@ -38,7 +39,8 @@ SCHEDULES_IN_FLIGHT = 128
 CANDIDATES_PER_STEP = 10_000
 # One jump covers at most this time, which bounds the work of counting. A longer outage takes several commands.
 JUMP_MAX_MS = 400 * DAY_MS
-# A jump brings about a minute of coming ticks, and this many more. A full batch would delay the other schedules.
+# The command that jumps over an outage adds only about a minute of future ticks, plus this many. A full batch would
+# delay the other schedules.
 TICKS_AFTER_JUMP = 12
 # Only ticks at least this far in the future are replaced. A scan must then find the jobs that wait for a replaced tick,
 # and give them the new one, before the old one is due.
@@ -176,7 +178,8 @@ class TickLoop:
         is_outdated = before != need.rules
         if is_outdated:
             after_ms = min(after_ms, now_ms + need.early_ms + self._margin_ms())
-            # ReplaceTicks cannot omit ticks. After an outage it brings only a few, and the next command jumps.
+            # ReplaceTicks cannot omit ticks. After an outage it therefore adds only MIN_TICKS ticks, and leaves the
+            # jump to the next ExtendTicks.
             jump = _Jump(after_ms, MIN_TICKS if after_ms < self._machine.now_ms else EXTEND_TICKS)
         else:
             jump = self._jump(need, schedule, max(after_ms, searched_ms))
@@ -196,7 +199,7 @@ class TickLoop:
 
     def _jump(self, need: ScheduleNeed, schedule: CronSchedule, after_ms: int) -> _Jump:
         """Decides which ticks after `after_ms` to omit; state/rules/occurrences/outages.py has the rules."""
-        # This node's own clock may be ahead of the one by which the jobs will fire.
+        # The jump never passes the replicated clock, by which the jobs fire. This node's own clock may be ahead of it.
         until_ms = min(self._machine.now_ms, need.pin_ms, after_ms + JUMP_MAX_MS)
         if not 0 < after_ms < until_ms:
             return _Jump(after_ms)
@@ -204,7 +207,8 @@ class TickLoop:
         self._candidates += passed.cost
         is_level_4 = self._machine.level >= levels.LEVEL_4
         lookback = need.lookback if is_level_4 else LONGEST_LOOKBACK
-        # One more tick is stored than can run, because the skipped range ends at it.
+        # The table also gets the newest tick that no job can run, because the range of ticks that a job records as
+        # skipped ends there.
         old = passed.count_until(until_ms - lookback.jitter_ms) - lookback.ticks - 1
         wanted = len(passed) + TICKS_AFTER_JUMP + (len(passed) - passed.count_until(until_ms - MINUTE_MS))
         if old <= 1:

@@ -373,7 +373,8 @@ class WorkerStream:
         if self._has_backlog and operation in ("ack", "fail"):
             self._hub.reports.add(Report(self.session, command, ops, on_result, self._propose))
             return
-        # Notes may overtake waiting reports, since an attempt's notes precede its own report.
+        # The session's Acks and Fails that wait in the batcher are proposed first, to keep the order. Only notes (a
+        # handler's output and progress) may overtake them, since an attempt's notes precede its own Ack or Fail anyway.
         if operation != "keep_notes":
             self._hub.reports.flush_for(self.session)
         self._propose(command, ops, on_result)
