@@ -36,7 +36,7 @@ def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None
 
 
 def check_leaf(pair: KeyPair, *, as_client: bool = False) -> None:
-    """Checks that the leaf is valid now, for a server or else for a client, whoever issued it."""
+    """Checks that the leaf is valid now, whoever issued it: for a server, or with `as_client` for a client."""
     try:
         _verify(pair, pair.leaf, as_client=as_client)
     except ssl.SSLError as error:
@@ -99,13 +99,13 @@ def hosts_of(pair: KeyPair) -> list[str]:
         hosts = [name for names in extensions for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
         common_names = leaf.subject.get_attributes_for_oid(x509.OID_COMMON_NAME)
     except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
-        # OpenSSL accepts more than this parser.
+        # The hosts stay unknown. That is no error, because OpenSSL may accept a certificate that this parser rejects.
         return []
     return [str(name.value) for name in hosts] or [str(name.value) for name in common_names]
 
 
 def _verify(pair: KeyPair, trusted: bytes, *, as_client: bool = False) -> None:
-    """Presents the pair to an end that trusts the PEM certificates, and checks no host. Raises ssl.SSLError."""
+    """Presents the pair in a handshake whose other end trusts `trusted` and ignores host names. Raises ssl.SSLError."""
     server, client = _presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
     if as_client:
@@ -131,7 +131,7 @@ def _public_client() -> ssl.SSLContext:
 
 
 def _parsed(pair: KeyPair) -> "x509.Certificate | None":
-    """Returns None for a leaf that only OpenSSL's more lenient parser accepts."""
+    """Returns the parsed leaf, or None if only OpenSSL's more lenient parser accepts it."""
     # The import is lazy, because a client needs it only to explain a failure.
     from cryptography import x509
 

@@ -50,7 +50,7 @@ class KeyPair:
 
 
 def read_file(path: Path) -> bytes:
-    """Raises UnusableFile."""
+    """Returns the file's content. Raises UnusableFile."""
     try:
         return path.read_bytes()
     except OSError as error:
@@ -58,7 +58,7 @@ def read_file(path: Path) -> bytes:
 
 
 def parse_bundle(path: Path, content: bytes) -> Bundle:
-    """Raises UnusableFile."""
+    """Normalizes a file of CA certificates, and checks that `ssl` can load them. Raises UnusableFile."""
     try:
         pem = b"".join(_blocks(content, "CERTIFICATE"))
         trust(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), pem)
@@ -68,7 +68,10 @@ def parse_bundle(path: Path, content: bytes) -> Bundle:
 
 
 def parse_key_pair(path: Path, key_path: Path, certificate: bytes, key: bytes) -> KeyPair:
-    """Finds the leaf by its key, wherever it is in the chain. Both may be in one file. Raises UnusableFile."""
+    """Normalizes a certificate chain and its private key, which may be in the same file. Raises UnusableFile.
+
+    The leaf is the certificate that matches the key, wherever it is in the chain.
+    """
 
     def unusable(culprit: Path, cause: str, reason: str) -> UnusableFile:
         what = f"{path} and {key_path} are not a certificate and its unencrypted key"
@@ -105,7 +108,8 @@ def _blocks(content: bytes, kind: str) -> list[bytes]:
 
     As in OpenSSL, a block begins at the start of a line. So a CA that was commented out stays untrusted.
     """
-    # Without its zero bytes, ASCII text in UTF-16 is plain ASCII. Concatenated files may each have a byte order mark.
+    # Removing the zero bytes turns UTF-16 into ASCII. Byte order marks are removed everywhere, because concatenated
+    # files may each have one.
     text = content.replace(b"\0", b"")
     for mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
         text = text.replace(mark, b"")
@@ -119,7 +123,7 @@ def _blocks(content: bytes, kind: str) -> list[bytes]:
         while block[-1] != end:
             if (inner := next(lines, None)) is None:
                 raise ValueError(f"its {label} block has no END line, so the file may be truncated")
-            # Only the headers of an encrypted key are followed by a blank line.
+            # Blank lines are dropped, except for the one that must follow the headers of an encrypted key.
             if inner.strip() or b":" in block[-1]:
                 block.append(inner.strip())
         found.append((label, b"\n".join([*block, b""])))
