@@ -39,7 +39,8 @@ def require_successor(
 ) -> None:
     """Raises InvalidField if `ended` includes an admin of all namespaces, and no remaining admin can sign in.
 
-    `ended` counts even if it cannot sign in at the proposing node, since it may be the last way in at another node.
+    `ended` is the grant that is being revoked or replaced. It counts as an admin even if the proposing node does not
+    accept its kind of credential, since it may be the last admin who can sign in at another node.
     """
     is_enforced = mode == ACCESS_MODE_ENFORCE or sign_in.enforces
     ends_admin = any(
@@ -51,7 +52,10 @@ def require_successor(
 
 
 def _affected(stored: PutGrant, now_ms: int) -> list[Grant]:
-    """Returns the grants that a revocation or replacement of a name affects: its own, and those in their overlap."""
+    """Returns the grants that a revocation or replacement of a name affects.
+
+    These are the name's current grant, and those of its replaced tokens that are still valid.
+    """
     return [stored.grant, *(one.grant for one in stored.replaced if not grants.has_expired(one.grant, now_ms))]
 
 
@@ -71,8 +75,8 @@ def keep_within(grant: Grant, own: Grant) -> None:
     """Restricts a grant that a namespace's admin creates, so that it gives no more than `own`, that admin's grant.
 
     Caps the new grant's rate limits and expiry in place, and narrows a viewer's or operator's "all queues" to the
-    queues of `own`. Raises PermissionDenied unless the new grant is for a token, and then names only queues that `own`
-    includes.
+    queues of `own`. Raises PermissionDenied if the new grant is not for a token, or still names a queue that `own`
+    lacks.
     """
     if grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise PermissionDenied("Only an admin of all namespaces may manage the role of a person or a certificate.")

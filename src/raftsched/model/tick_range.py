@@ -86,7 +86,8 @@ class TickRange:
             if first_s == span.start_s and self._may_shift_to(span):
                 yield from self._enumerated(first_s, first_s + 1)
                 first_s += 1
-            # Fixed-time expressions do not fire in the pass of a fold that the schedule has not chosen.
+            # When clocks go back, some local times occur twice. Expressions with a fixed time of day fire only in the
+            # pass or passes that the schedule's `fold` policy selects, so their period is narrowed.
             fixed_from_s, fixed_end_s = first_s, last_s
             if fold is Fold.FIRST:
                 fixed_from_s = min(last_s, max(first_s, span.start_s + span.offset_before_s - span.offset_s))
@@ -97,7 +98,7 @@ class TickRange:
             yield from self._at_offset(elapsed, fixed_end_s, last_s, span.offset_s)
 
     def _may_shift_to(self, span: Span) -> bool:
-        """Whether a tick may be shifted out of a gap to the span's first second."""
+        """Whether a tick whose local time the clocks skip may fire at the span's first second instead."""
         is_after_gap = span.offset_s > span.offset_before_s
         return is_after_gap and self._schedule.gap is Gap.SHIFT and any(cron.fixed_time for cron in self._crons)
 

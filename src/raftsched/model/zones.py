@@ -64,7 +64,10 @@ def _read(*path: str) -> bytes:
 
 @lru_cache(maxsize=1_000)
 def _unknown(name: str) -> str:
-    """Returns the message for an unknown name. The search takes milliseconds, and many schedules may share a name."""
+    """Returns the message for an unknown name.
+
+    It is cached, because the search for a similar name takes milliseconds, and many schedules may name the same zone.
+    """
     return f"`{name}` is not a time zone; {_advice(name.strip().lower().replace(' ', '_'))}"
 
 
