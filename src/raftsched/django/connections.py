@@ -159,7 +159,8 @@ def _snooze(connection: BaseDatabaseWrapper, error: BaseException) -> NoReturn:
 
 @receiver(connection_created)
 def _end_outage(connection: BaseDatabaseWrapper, **_: object) -> None:
-    # A proxy such as PgBouncer accepts connections while its database is down, so only a query shows the end.
+    # A proxy such as PgBouncer accepts connections while its database is down, so the outage ends only once a query
+    # succeeds.
     if connection.alias in _outages and connection.is_usable():
         _outages.pop(connection.alias, None)
 
@@ -227,7 +228,8 @@ def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:
 def _close_if_obsolete(connection: BaseDatabaseWrapper) -> None:
     """Closes a connection that has outlived CONN_MAX_AGE, or whose autocommit mode was changed and not restored.
 
-    Django's `close_if_unusable_or_obsolete` counts as a use of the database, which a test may have blocked.
+    Django's `close_if_unusable_or_obsolete` is avoided, because it counts as a use of the database, which a test may
+    have blocked.
     """
     is_expired = connection.close_at is not None and time.monotonic() >= connection.close_at
     is_changed = connection.autocommit != connection.settings_dict["AUTOCOMMIT"]

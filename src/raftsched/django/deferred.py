@@ -24,7 +24,7 @@ _UNDECIDED = (
     "the outbox's database has committed, but the transaction of another database had not ended;"
     " retry the row if that transaction was committed, and discard it otherwise"
 )
-# Fewer than the 999 parameters that a statement may have in old versions of SQLite.
+# The batch size of SQL statements on the outbox. Old versions of SQLite allow only 999 parameters in a statement.
 _SENDS_PER_STATEMENT = 500
 
 
@@ -47,8 +47,9 @@ class _Send:
         self.rows = rows
         self.commits_left = commits_left
         self.state = _State.WAITING
-        # Set once the rows are written but set aside; see `Batch.prepare`. They have this value as their `claim`, and
-        # ids above `after_id`, which spares a scan of the table.
+        # These two are set if `Batch.prepare` writes the rows as *set aside*, so that no relay sends them yet. The rows
+        # are found again by this value in their column `claim`. Their ids are above `after_id`, which spares a table
+        # scan.
         self.claim = ""
         self.after_id = 0
 
@@ -82,8 +83,8 @@ class Batch:
 
     They are delivered by an on_commit callback that the first send registers, so that later callbacks can read their
     job ids. If an earlier callback raises, `finish` delivers them instead. Failures are raised only by `finish`,
-    because Django would drop the callbacks after one that raises. A manual transaction gets no callback, because Django
-    would keep it until autocommit is on again.
+    because Django would drop the callbacks after one that raises. A manual transaction (one with autocommit off) gets
+    no callback, because Django would not run the callback until autocommit is on again.
     """
 
     def __init__(self, transaction: Transaction) -> None:
@@ -91,7 +92,7 @@ class Batch:
         self._is_manual = transaction.is_manual
         self._awaits_capture = transaction.awaits_capture
         self._sends: list[_Send] = []
-        # The first `_committed` sends have counted this transaction's commit.
+        # The number of leading sends whose `commits_left` has already been decremented for this transaction.
         self._committed = 0
         # Dropped sends whose rows are in the outbox already.
         self._to_delete: list[_Send] = []
@@ -101,7 +102,8 @@ class Batch:
         return len(self._sends)
 
     def add(self, send: _Send) -> None:
-        # A test may begin to capture callbacks at any point, so there each send needs its own.
+        # Normally only the first send registers a callback. In a TestCase without `simulated_commits` every send does,
+        # because the test may enter `captureOnCommitCallbacks` at any point.
         is_first = self._committed == len(self._sends)
         if (is_first or self._awaits_capture) and self._connection.in_atomic_block and not self._is_manual:
             self._connection.on_commit(self._on_commit)
@@ -119,8 +121,8 @@ class Batch:
     def prepare(self) -> None:
         """Writes the outbox rows, if this is a transaction of the outbox's database.
 
-        A send that also waits for another database is written as set aside, until that one commits. If the process dies
-        between the two commits, the job neither runs nor vanishes.
+        If a send also waits for another database, its rows are set aside until that database commits. If the process
+        dies between the two commits, they stay set aside until an operator retries or discards them.
         """
         if self._connection.alias != settings().outbox_database:
             return
@@ -140,7 +142,8 @@ class Batch:
                 rows.delete()
         except Error:
             logger.exception("outbox rows of a rolled-back transaction stay set aside; discard them")
-        # A test needs no `captureOnCommitCallbacks` for the outbox.
+        # In a TestCase without `simulated_commits`, delivery is left to `captureOnCommitCallbacks`, unless the sends go
+        # through the outbox.
         if not self._awaits_capture or settings().outbox:
             self._commit()
         self._report(may_raise=may_raise)
@@ -151,7 +154,7 @@ class Batch:
             self._report(may_raise=True)
 
     def _commit(self) -> None:
-        """Counts the commit once for each send, and delivers the sends that wait for no other."""
+        """Records this commit once in each send, and delivers the sends that wait for no other transaction."""
         sends = self._sends[self._committed :]
         self._committed = len(self._sends)
         ready = []
@@ -171,7 +174,7 @@ class Batch:
                 self._failed += [(send.outgoing, error) for send in for_outbox]
 
     def _report(self, *, may_raise: bool) -> None:
-        """Raises the first failure if it may, and logs all that it does not raise."""
+        """Logs the failed sends. With `may_raise`, the error of the first one is raised instead of logged."""
         failed, self._failed = self._failed, []
         if unraised := failed[1:] if may_raise else failed:
             lines = "".join(f"\n{_describe(outgoing)}: {type(error).__name__}: {error}" for outgoing, error in unraised)

@@ -36,7 +36,10 @@ class OutboxRow(models.Model):
 
 
 def _sqlite_warnings(database: str) -> list[checks.CheckMessage]:
-    """SQLite fails a deferred transaction, without waiting, if it reads and then writes while a relay writes."""
+    """Returns a warning if the database is an SQLite file whose transactions use the default mode, DEFERRED.
+
+    SQLite fails such a transaction, without waiting, if it reads and then writes while a relay writes.
+    """
     connection = connections[database]
     if connection.vendor != "sqlite" or connection.is_in_memory_db():  # type: ignore[attr-defined]
         return []

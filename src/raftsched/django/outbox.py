@@ -34,7 +34,8 @@ def use_autocommit(database: str | None = None) -> None:
     """Turns autocommit on for this thread's connection to the outbox, if the database's settings turn it off."""
     connection = connections[database or settings().outbox_database]
     if not (connection.settings_dict["AUTOCOMMIT"] or connection.in_atomic_block or connection.get_autocommit()):
-        # PostgreSQL's driver refuses the change within a transaction, which any earlier read has begun.
+        # Any earlier read has begun a transaction. It is committed first, because PostgreSQL's driver refuses to turn
+        # autocommit on within one.
         connection.commit()
         connection.set_autocommit(True)
 
@@ -91,8 +92,8 @@ class _Rows:
     def rest(self) -> None:
         connection = connections[self._database]
         if connection.vendor == "postgresql" and connection.connection is not None:
-            # `close` alone would return the connection to its pool. After a failover, it may lead to a server that
-            # stays read-only.
+            # The driver's connection is closed too, because Django's `close` would only return it to its pool. After a
+            # failover, that connection may lead to a server that stays read-only.
             connection.connection.close()
         connection.close()
 

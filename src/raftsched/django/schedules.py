@@ -19,7 +19,7 @@ def derived_application() -> str:
 
 
 def check_time_zones(**_: Any) -> list[checks.CheckMessage]:
-    """Warns of each `cron` that counts in UTC by default, although the project has another time zone."""
+    """Warns of each cron schedule whose time zone defaults to UTC, although the project has another one."""
     if settings().time_zone or project.TIME_ZONE in _UTC_NAMES:
         return []
     hint = f"Set {NAME}['TIME_ZONE'] to {project.TIME_ZONE!r} or to 'UTC', or give the task a time_zone."

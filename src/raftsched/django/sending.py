@@ -38,8 +38,9 @@ class TransactionSender:
             outgoing.deliver()
 
     async def asend(self, outgoing: Outgoing) -> None:
-        # Inside a transaction, the ORM's thread may be the one that waits for this event loop, so it is not used.
-        # Otherwise only that thread can write to the outbox, and it may have a transaction that this context lacks.
+        # If this context has an open transaction, the send is deferred right here. A switch to the ORM's thread could
+        # deadlock, because that thread may be waiting for this event loop. Otherwise `_take` runs on the ORM's thread,
+        # which alone can write to the outbox, and which may have a transaction that this context does not see.
         is_taken = _defer(outgoing, open_transactions(callers_connections())) or await sync_to_async(_take)(outgoing)
         if not is_taken:
             await outgoing.adeliver()
@@ -71,7 +72,8 @@ def _take(outgoing: Outgoing) -> bool:
             _require_outbox_in(connection.alias)
     if not settings().outbox:
         return _defer(outgoing, transactions)
-    # A row that is written now shares the fate of the transaction on the caller's own connection, and of no other.
+    # A row that is written now commits or rolls back only with the caller's own connection to the outbox's database. So
+    # the send is deferred instead if any other transaction is open.
     own = connections[settings().outbox_database]
     is_enough = all(one.connection is own and one.pid == os.getpid() for one in transactions)
     if is_enough or not _defer(outgoing, transactions):
@@ -106,10 +108,11 @@ def _require_observable(transaction: Transaction) -> None:
 
 
 def _require_outbox_in(alias: str) -> None:
-    """Refuses a send outside an open atomic block of a database with autocommit off, unless it has the outbox.
+    """Raises CannotCallHere unless the outbox is on, and is in the database `alias`.
 
-    A send after the program's last commit would wait for ever, and nobody would notice. Django refuses `on_commit`
-    there too. A row in the outbox is like any other write, which the program knows to commit.
+    It is called for a send outside `atomic()` while that database has autocommit off. Without the outbox, such a send
+    after the program's last commit would wait for ever, and nobody would notice. Django refuses `on_commit` there too.
+    A row in the outbox is like any other write, which the program knows to commit.
     """
     if not (settings().outbox and alias == settings().outbox_database):
         raise CannotCallHere(

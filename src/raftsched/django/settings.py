@@ -23,7 +23,7 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
 
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
-    # The limit leaves room for the prefix that makes it the owner of the schedules.
+    # The owner of the project's schedules is this name with a prefix, for which the length limit leaves room.
     application: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9._-]{1,57}$")] | None = None
     time_zone: ZoneInfo | None = None
     queues: tuple[str, ...] = ()

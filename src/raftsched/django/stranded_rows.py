@@ -77,7 +77,7 @@ def _count_stranded(database: str) -> int:
         return 0
     waiting = all_rows(database).filter(due_ms__isnull=False)
     newest = waiting.order_by("id").values("id", "request_id").last()
-    # A read replica shows the rows of the served outbox.
+    # If the configured outbox has the same row, this database is taken to be its read replica, and nothing is stranded.
     if newest is None or (settings().outbox and all_rows().filter(**newest).exists()):
         return 0
     return waiting.count()

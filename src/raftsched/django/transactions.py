@@ -138,7 +138,8 @@ class Transaction:
             yield pending.prepare
         except BaseException:
             if self.is_manual and commits and _is_in_sql_transaction(self.connection):
-                # The program may repeat the commit, as after SQLite's "database is locked".
+                # The commit failed, but the database's transaction is still open. The sends keep waiting, because the
+                # program may repeat the commit, as after SQLite's "database is locked".
                 vars(self.connection)[_TRANSACTION] = self
                 with self.lock:
                     self.is_open, self.pending = True, pending
