@@ -131,7 +131,8 @@ class Relay:
             while not stop.wait(pause_s):
                 try:
                     self._table.use_autocommit()
-                    # A row that this relay was denied waits for its claim to expire, and then for another relay.
+                    # If this relay's token may create no jobs, `_claim` raises only once a row has waited for two claim
+                    # periods: one for this relay's claim to expire, and one for another relay to send the row.
                     claimed = self._claim(denial_grace_ms=2 * self._claim_ms)
                     done = self._send(claimed)
                 except Exception as error:  # noqa: BLE001 Each driver has its own errors for a failover or a restart.
@@ -148,7 +149,8 @@ class Relay:
                 if done.error is not None and now_ms() >= self._next_warning_ms:
                     self._next_warning_ms = now_ms() + _WARNING_INTERVAL_MS
                     self._warn("rows stay in the outbox, because the cluster does not accept them", done.error)
-                # A full round suggests more rows, unless it only repeated old failures.
+                # After a full round more rows are likely, so the next round starts at once, unless this one only
+                # repeated old failures.
                 has_progress = done.registered or any(row.error is None for row in claimed)
                 pause_s = 0.0 if has_progress and len(claimed) == ROUND_ROWS else self._poll_s
         finally:
@@ -267,8 +269,9 @@ class Relay:
             if error is None or self._was_registered(row, error):
                 continue
             if isinstance(error, IdempotencyConflict) and "differs" not in error.metadata and job != row.job:
-                # A job that was removed cannot be compared, so only the same request again can recognize it. A request
-                # that was sent promptly had the job as it was written.
+                # The request id was used before, but its job may have been removed. The cluster then recognizes only an
+                # identical request. So the row is sent again without its wait deducted, as a relay that was not delayed
+                # would have sent it.
                 as_written.append((row, row.job))
             else:
                 failed[row] = error
@@ -281,7 +284,8 @@ class Relay:
             return not error.field
         if not (time_limits.differs_only_in_time_limits(error) and time_limits.has_time_limits(row.job)):
             return False
-        # A node names no difference if it is in a time that jobs do not store, but also if the job is gone.
+        # The error lacks "differs" in two cases: the requests differ only in a time that jobs do not store, or the
+        # earlier job has been removed and cannot be compared. Only the first counts, so the job must still exist.
         return "differs" in error.metadata or self._exists(int(error.metadata["first_job_id"]))
 
     def _exists(self, job_id: int) -> bool:
@@ -296,8 +300,9 @@ class Relay:
         """Returns the rows that can still be sent, each with its job as of now. Deletes or sets aside the others."""
         timed = {row.id for row in claimed if time_limits.has_time_limits(row.job)}
         if timed:
-            # The client retries a request unchanged during an outage. This read waits for the outage to end instead, so
-            # that its duration is deducted too. NodeTooOld also shows that a node is up.
+            # This read waits for any outage of the cluster to end, so that the outage counts towards the wait that is
+            # deducted from the jobs' time limits. Otherwise the client would retry a create with outdated limits.
+            # NodeTooOld is ignored, because it too shows that a node is up.
             with contextlib.suppress(NodeTooOld):
                 self._client.who_am_i(linearizable=True)
         jobs, expired, time_ms = [], [], now_ms()

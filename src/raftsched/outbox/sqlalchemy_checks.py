@@ -58,7 +58,8 @@ def check_transaction(connection: sql.Connection) -> None:
 
 def _is_autocommit(connection: sql.Connection) -> bool:
     if not connection.in_transaction():
-        # The insert would begin the transaction too. An application's listener may respond by sending BEGIN.
+        # The transaction is begun before the check, as the insert would begin it anyway. An application's event
+        # listener may then send BEGIN itself, which changes the result.
         connection.begin()
     if connection.dialect.name == "sqlite":
         driver: Any = connection.connection.driver_connection
@@ -79,7 +80,8 @@ def _require_one_database(writes: _Writes, connection: sql.Connection) -> None:
 
 @sql.event.listens_for(sql.Engine, "savepoint")
 def _record_savepoint(connection: sql.Connection, _name: str | None) -> None:
-    # By default sqlite3 sends BEGIN only before the first write. The release of an earlier savepoint is a commit.
+    # By default sqlite3 sends BEGIN only before the first write. A savepoint before that write is outside any
+    # transaction, so releasing it commits. This is recorded for `check_transaction`.
     if connection.dialect.name == "sqlite" and not connection.in_nested_transaction():
         driver = connection.connection.driver_connection
         connection.info[_IS_SAVEPOINT_FIRST] = not getattr(driver, "in_transaction", True)

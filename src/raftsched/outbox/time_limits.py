@@ -55,7 +55,8 @@ def after_wait(serialized: bytes, committed_ms: int, now_ms: int) -> bytes | Non
     for field in filter(job.HasField, ("delay", "end_delay")):
         _shorten(getattr(job, field), waited_ms)
     if has_rules(job):
-        # A repeated task may differ in these fields and in the task's settings at once. The client decides that case.
+        # If a task is sent twice under one request id, both its settings and the deducted fields may differ. The client
+        # resolves that conflict (client/transport/repeats.py), so the job lists the deducted fields for it.
         set_rules(job, attached_rules(job)._replace(deducted=tuple(sorted(_DEDUCTED_FIELDS))))
     return job.SerializeToString()
 
