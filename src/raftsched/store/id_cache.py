@@ -28,7 +28,10 @@ class IdCache:
         self._records = np.zeros(size, self._opaque)
 
     def get(self, ids: Ints) -> tuple[Records, Mask]:
-        """Returns a new array with a record for each id, and whether each was cached. The others are arbitrary."""
+        """Returns a new array with a record for each id, and whether each was cached.
+
+        The record of an id that was not cached has arbitrary content.
+        """
         slots = ids & (self.size - 1)
         return self._records.take(slots).view(self._dtype), self._ids[slots] == ids
 
@@ -40,7 +43,8 @@ class IdCache:
         """Stores the records of distinct ids."""
         slots, opaque = ids & (self.size - 1), records.view(self._opaque)
         self._ids[slots] = ids
-        # If two of the ids share a slot, NumPy does not promise which of them was stored.
+        # If two of the ids share a slot, NumPy does not promise which of them was stored. So the slots are read back,
+        # and only the records of the stored ids are written.
         if not arrays.all_true(is_stored := self._ids[slots] == ids):
             slots, opaque = slots[is_stored], opaque[is_stored]
         self._records[slots] = opaque

@@ -77,7 +77,7 @@ class Taken:
 
 
 class DueIndexOfLevel3(DueIndex):
-    """Makes the changes that all levels have in common as levels 1 to 3 do: at once, with one span in each row."""
+    """The `DueIndex` of levels 1 to 3. It writes each change at once, and each row has one span (due/spans.py)."""
 
     def next_due_ms(self, shards: Iterable[int]) -> int | None:
         return reading.first_ms(self._writer, shards)

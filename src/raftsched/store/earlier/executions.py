@@ -324,7 +324,10 @@ class GroupWriter(GroupReader):
         self._unindex(self._delete(id_columns.unpack_ids(b"".join(numbers))))
 
     def remove(self, ids: Ints) -> ExecutionBatch:
-        """Removes and returns those of the executions that exist. They stay in the index, for level 4 to change."""
+        """Removes and returns those of the executions that exist.
+
+        It does not update the execution index; the calling code of level 4 does that.
+        """
         found = self.batch(arrays.distinct(ids))
         self._delete(found.ids.tolist())
         return found

@@ -177,7 +177,10 @@ def count_by_profile(groups: Sequence[Group]) -> Mapping[int, int]:
 
 @lru_cache(maxsize=32)
 def _count_profile_column(profiles: bytes) -> Mapping[int, int]:
-    """Cached, because several rules count the same batch, when it is leased and again when it ends."""
+    """Counts each profile id in a packed column.
+
+    It is cached, because several rules count the same batch, when it is leased and again when it ends.
+    """
     return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
 
 

@@ -1,4 +1,8 @@
-"""Updates the execution index (store/executions/index.py) from segments and row groups, as level 3 does."""
+"""Updates the execution index (store/executions/index.py) from segments and row groups, as level 3 does.
+
+A *section* is an aligned range of 1,024 execution ids. The index has a bitmap for each section and *kind* (roughly, an
+execution state), and *spans*, which bound the times of the executions' latest events.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,4 +1,8 @@
-"""Reads and writes the heads of many jobs as arrays, without their definitions. job_table.py has the layout."""
+"""Reads and writes the heads of many jobs as arrays, without the rest of their rows.
+
+A job's *head* is the part of its row that firing needs. A *page* is one stored value with the heads of adjacent jobs.
+job_table.py has the layout.
+"""
 
 from itertools import accumulate, pairwise
 

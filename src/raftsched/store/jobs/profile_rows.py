@@ -58,7 +58,7 @@ def id_key(row: bytes) -> bytes:
 
 
 def read(reader: Reader, profile_key: bytes) -> StoredProfile:
-    """Raises StoreCorrupt if there is no such profile."""
+    """Returns the content of a profile. Raises StoreCorrupt if there is no such profile."""
     row = reader.get(reader.tables.profiles, profile_key)
     if row is None:
         raise StoreCorrupt(f"profile {keys.unpack_small_id(profile_key)} is missing")

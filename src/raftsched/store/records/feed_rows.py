@@ -124,7 +124,7 @@ def pack_ranges(ids: Ints) -> bytes:
     """Returns `Section.ranges` for one or more executions."""
     if len(ids) == 1:
         return id_columns.pack_ids((ids.item(), 1))
-    # Within a range, an id and its position rise together.
+    # An id minus its position is constant within a range of consecutive ids, so a range starts wherever that changes.
     starts = arrays.run_starts(ids - arrays.id_range(0, len(ids)))
     return id_columns.interleave(
         arrays.pack(ids[starts]), arrays.pack(np.concatenate((starts[1:], [len(ids)])) - starts)
