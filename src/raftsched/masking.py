@@ -154,7 +154,7 @@ def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterato
     """Yields the secret as URLs, JSON, HTML and Python write it. `label` is the pattern that precedes it."""
     if not secret or any(form.fullmatch(secret) for _, form in _FORMS):
         return
-    # Base64 is the same secret without its padding, which a parser of "name=value" may drop.
+    # A Base64 secret is also masked without its padding, which a parser of "name=value" may drop.
     if secret.endswith("="):
         yield from _spellings(secret.rstrip("="), label, needs_label=needs_label)
     needed_label = label if needs_label or _ORDINARY.fullmatch(secret) else ""
