@@ -460,7 +460,7 @@ class Store:
         self._has_leak = False
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
-        self.readahead = Readahead(self.path / "data.mdb")
+        self.readahead = Readahead(self.path / "data.mdb", self._env.info()["map_size"])
         try:
             # The format is checked before any other table is created, so that another release's data stays unchanged.
             meta = self._env.open_db(b"meta")
@@ -477,6 +477,8 @@ class Store:
         except (StoreCorrupt, OtherFormat):
             self._env.close()
             raise
+        # The byte that identifies each table in the digest.
+        self.tags = {getattr(self.tables, name): bytes((number,)) for number, name in enumerate(TABLE_NAMES)}
 
 
 def _map_bytes(directory: Path) -> int:

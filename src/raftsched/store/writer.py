@@ -14,7 +14,7 @@ from typing import cast
 import lmdb
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
+from raftsched.store.environment import Store, Tables, View
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -32,8 +32,7 @@ class Writer:
         self._store = store
         self.tables: Tables = store.tables
         self.shared = store.shared
-        # The byte that identifies each table in the digest.
-        self._tags = {getattr(store.tables, name): bytes((number,)) for number, name in enumerate(TABLE_NAMES)}
+        self._tags = store.tags
         # The running hash of the writes since the last `take_digest`.
         self._hash = hashlib.sha256()
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work

@@ -25,8 +25,8 @@ class Readahead:
     Invariant: readahead is on, for all threads, exactly while `_scans` is above 0. `_lock` guards both.
     """
 
-    def __init__(self, data: Path) -> None:
-        self._ranges = list(_mapped_ranges(data))
+    def __init__(self, data: Path, map_bytes: int) -> None:
+        self._ranges = list(_mapped_ranges(data, map_bytes))
         self._lock = threading.Lock()
         self._scans = 0
         self._add(0)
@@ -56,10 +56,19 @@ class Readahead:
                 _LIBC.madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), advice)
 
 
-def _mapped_ranges(data: Path) -> Iterator[tuple[int, int]]:
-    """Yields the start and end addresses at which this process has mapped the file."""
-    name = b" " + os.fsencode(data.resolve())
-    for line in _MAPS.read_bytes().splitlines() if _MAPS.exists() else ():
-        if line.endswith(name):
-            start, end = line.split()[0].split(b"-")
-            yield int(start, 16), int(end, 16)
+def _mapped_ranges(data: Path, map_bytes: int) -> Iterator[tuple[int, int]]:
+    """Yields the start and end addresses at which this process has mapped the file.
+
+    Stops once they cover `map_bytes`: the kernel is slow to list the libraries, which usually come later.
+    """
+    if not _MAPS.exists():
+        return
+    name = b" " + os.fsencode(data.resolve()) + b"\n"
+    with _MAPS.open("rb", buffering=mmap.PAGESIZE) as lines:
+        for line in lines:
+            if line.endswith(name):
+                start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
+                yield start, end
+                map_bytes -= end - start
+                if map_bytes <= 0:
+                    return
