@@ -85,6 +85,8 @@ def _parent(python: str, cwd: Path, kind: str, _name: str) -> _Parent:
 
 def _load(kind: str) -> None:
     """Imports the code of `raftsched node` or `raftsched worker`."""
+    # Collections would take a quarter of the time, and free little.
+    gc.disable()
     importlib.import_module(MAIN).main.commands.get(kind)
     if kind == "node":
         importlib.import_module("raftsched.api.run")
@@ -92,6 +94,7 @@ def _load(kind: str) -> None:
     del sys.modules[MAIN]
     # A garbage collection in a fork would write to all imported objects, and so copy their memory pages.
     gc.freeze()
+    gc.enable()
 
 
 def _serve() -> dict[str, Any] | None:

@@ -24,7 +24,7 @@ PROGRAMS = Path(__file__).parent / "programs"
 HOME = Path(sys.prefix) / "conformance"
 _CLONE_IN_README = "/path/to/the/clone"
 # These flags save a third of the compilers' time. With -trimpath, Go's cache serves every copy of the clone.
-_FAST_BUILD_ENVIRONMENT = {
+FAST_BUILD_ENVIRONMENT = {
     "GOFLAGS": "-buildvcs=false -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-w",
     "CGO_ENABLED": "0",
     "MAVEN_OPTS": f"{os.environ.get('MAVEN_OPTS', '')} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
@@ -37,7 +37,7 @@ _FAST_BUILD_ENVIRONMENT = {
 
 def shell(script: str, directory: Path, **environment: str) -> str:
     """Runs a bash script and returns its output. Raises AssertionError if the script fails."""
-    environment = {**os.environ, **_FAST_BUILD_ENVIRONMENT, **environment}
+    environment = {**os.environ, **FAST_BUILD_ENVIRONMENT, **environment}
     done = subprocess.run(["bash", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
     return done.stdout

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.conformance.builds import FAST_BUILD_ENVIRONMENT, shell
 from tests.linearizability.__main__ import check_recording
 from tests.linearizability.history import Call, with_stale_read
 from tests.linearizability.injector import KINDS
@@ -61,7 +62,11 @@ def history(text: str) -> list[Call]:
 
 @pytest.fixture(scope="module")
 def porcupine(tmp_path_factory: pytest.TempPathFactory) -> Porcupine:
-    return Porcupine(require_program("go"), tmp_path_factory.mktemp("checker"))
+    # With the flags of the SDK's build, Go compiles its standard library once for both.
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in FAST_BUILD_ENVIRONMENT.items():
+            patch.setenv(name, value)
+        return Porcupine(require_program("go"), tmp_path_factory.mktemp("checker"))
 
 
 @pytest.mark.parametrize("case", ACCEPTED)
@@ -111,4 +116,5 @@ def test_a_run_fails_with_a_lost_job_too_few_calls_or_a_missing_fault(porcupine:
 def test_the_go_code_is_formatted_and_vetted() -> None:
     unformatted = subprocess.check_output([require_program("gofmt"), "-d", "."], cwd=SOURCE, text=True)
     assert unformatted == ""
-    subprocess.run([require_program("go"), "vet", "."], cwd=SOURCE, check=True)
+    require_program("go")
+    shell("go vet .", SOURCE)

@@ -2,6 +2,7 @@
 
 import struct
 from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -146,10 +147,11 @@ class Node:
         self.next_request = 1
         self.entries: list[bytes] = []
         self.effects = Effects()
-        store = Store(directory, map_size=1 << 30)
-        raise_level(store, level)
-        store.close()
-        self.open()
+        self.store = Store(directory, map_size=1 << 30)
+        raise_level(self.store, level)
+        # The machine must load its state from the rows, not from what `raise_level` has decoded.
+        self.store.shared.clear()
+        self.machine = Machine(self.store, node_id=node_id)
 
     def open(self) -> None:
         self.store = Store(self.directory, map_size=1 << 30)
@@ -342,9 +344,10 @@ class Node:
 
     def check(self) -> None:
         """Asserts that each execution and job is in exactly the indexes that its state requires."""
-        jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
-        executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
-        check_interned(self.table)
+        table = cache(self.table)
+        jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in table("jobs")}
+        executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in table("executions")}
+        check_interned(table)
         check_stored_counts(self.machine)
         check_index(self.machine.view())
         check_queue_stats(self.machine)
