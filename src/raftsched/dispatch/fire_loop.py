@@ -60,6 +60,9 @@ class FireLoop:
         self._was_light = False
         # The monotonic time before which no ordinary Fire is proposed.
         self._not_before_s = 0.0
+        # The monotonic time at which BACKLOG_WAIT_S ends. The wait applies only while the backlog lasts: a limited
+        # tenant's executions, for example, count as leasable only until its one free slot is taken.
+        self._backlog_wait_end_s = 0.0
         # The owner of each shard, as last seen.
         self._owners: tuple[int, ...] = ()
         # The shards that this node owns.
@@ -95,6 +98,8 @@ class FireLoop:
         wait_s = max((due_ms - now_ms) / 1000, self._not_before_s - now_s)
         if wait_s > 0:
             return wait_s
+        if now_s < self._backlog_wait_end_s and self._all_workers_have_a_backlog():
+            return self._backlog_wait_end_s - now_s
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
         self._in_flight = True
@@ -122,7 +127,7 @@ class FireLoop:
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
         elif not result.more and self._all_workers_have_a_backlog():
-            self._not_before_s = self._clock.monotonic() + BACKLOG_WAIT_S
+            self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
 
     def _all_workers_have_a_backlog(self) -> bool:
         served = self._served_queues()

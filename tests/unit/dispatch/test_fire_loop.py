@@ -71,6 +71,17 @@ def test_a_trickle_fires_in_batches_only_while_no_worker_needs_it(served: list[s
     assert len(submitted.commands) == (1 if waits else 2)
 
 
+def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
+    views = Views(due_ms=0, ready_by_queue={"default": BACKLOG_FROM})
+    loop, submitted, _ = make(views, "default")
+    loop.step()
+    submitted.resolve(Fired(count=1, more=False))
+    assert loop.step() == pytest.approx(BACKLOG_WAIT_S)
+    views.ready_by_queue = {"default": 0}
+    loop.step()
+    assert len(submitted.commands) == 2
+
+
 def test_a_lost_fire_does_not_stop_the_loop() -> None:
     loop, submitted, clock = make(Views(due_ms=0), "default")
     loop.step()
