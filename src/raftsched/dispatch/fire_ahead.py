@@ -24,7 +24,7 @@ from raftsched.store.due import spans
 
 # The most rows that one step scans, which takes about 10 ms.
 STEP_ROWS = 10_000
-# The most rows that one read returns, and that one step picks.
+# The most rows that one step picks.
 CHUNK_ROWS = 2_000
 # The least time from the start of one pass to the start of the next.
 PASS_EVERY_S = 0.1
@@ -62,6 +62,9 @@ class FireAhead:
         self._dominant: set[bytes] = set()
         # The position of the next row to scan, which is the same for all shards. It is None between passes.
         self._position: bytes | None = None
+        # Whether the latest read found nothing to pick. The scan is then probably inside a backlog, and its next read
+        # is as long as the step allows.
+        self._is_skipping = False
         # The time at which the latest pass began, or None after a reset. A pass covers only the rows due by then.
         self._began_ms: int | None = None
         # The monotonic time before which no new pass begins.
@@ -111,12 +114,15 @@ class FireAhead:
         left = STEP_ROWS
         # Each read seeks in every shard, so the step ends before its reads get small.
         while self._position and left > 0 and 2 * len(picked) <= CHUNK_ROWS:
-            limit = CHUNK_ROWS - len(picked)
+            room = CHUNK_ROWS - len(picked)
+            limit = left if self._is_skipping else room
             scanned = self._machine.scan_due(shards, self._position, self._began_ms or 0, limit)
-            picked += self._pick(scanned)
+            found = self._pick(scanned)
+            picked += found[:room]
             left -= limit
             self._restart_not_before_s += len(scanned.lanes) * REST_PER_ROW_S
-            self._position = scanned.following
+            self._position = found[room][spans.POSITION] if len(found) > room else scanned.following
+            self._is_skipping = not found
         return picked
 
     def fired(self, asked: Sequence[bytes], count: int) -> None:
@@ -160,5 +166,6 @@ class FireAhead:
         self._position = spans.position_at(from_ms)
 
     def _pick(self, scanned: DueLanes) -> list[bytes]:
-        self._skipped |= self._machine.full_lanes().intersection(scanned.lanes)
-        return scanned.keys_except(self._skipped)
+        lanes = set(scanned.lanes)
+        self._skipped |= self._machine.full_lanes() & lanes
+        return [] if lanes <= self._skipped else scanned.keys_except(self._skipped)

@@ -127,6 +127,18 @@ def test_another_tenants_job_waits_equally_long_behind_a_backlog_of_any_size(nod
     assert steps <= fires + backlog // (STEP_ROWS - 100) + 1
 
 
+def test_a_long_read_past_a_backlog_fires_the_rows_behind_it_in_order_and_in_bounded_commands(node: Node) -> None:
+    limit_tenant(node, "a")
+    node.create(FULL + STEP_ROWS, due_ms=START_MS, tenant="a")
+    jobs = [job for tenant in "bcde" for job in node.create(70, due_ms=START_MS + 1_000, tenant=tenant)]
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.steps_until_fired(jobs[-1])
+    named = [fire.ahead for fire in looped.commands if fire.ahead]
+    assert [len(ahead) // keys.DUE_BYTES for ahead in named] == [100, 100, 80]
+    assert b"".join(named) == b"".join(keys.due(job, START_MS + 1_000) for job in jobs)
+
+
 @pytest.mark.parametrize("level", [2, 3])
 @pytest.mark.parametrize("other", [{"handler": "other"}, {"concurrency_key": "db", "concurrency_limit": 1}])
 def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, level: int, other: dict[str, Any]) -> None:

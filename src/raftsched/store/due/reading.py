@@ -119,5 +119,7 @@ def _cut_at(chunk: bytes, key: bytes) -> bytes:
     """Returns a chunk that begins before `key` without its entries before `key`."""
     chunk = _from_key(chunk, key)
     span = next(spans.each(chunk))
+    if span.key_of(span.jobs[-1]) < key:
+        return chunk[SPAN_BYTES:]
     kept = span.jobs[bisect_left(span.jobs, key, key=span.key_of) :]
-    return (span.key_of(kept.start) + span.kind + bytes((len(kept),)) if kept else b"") + chunk[SPAN_BYTES:]
+    return span.key_of(kept.start) + span.kind + bytes((len(kept),)) + chunk[SPAN_BYTES:]

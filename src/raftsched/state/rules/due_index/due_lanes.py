@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from raftsched.state.context import ApplyContext
+from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.due import reading, spans
 from raftsched.store.jobs import job_heads
@@ -43,11 +44,14 @@ def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: i
 
 def _lanes_of(context: ApplyContext, profiles: Ints) -> list[bytes]:
     """Returns `Profile.lane` for each profile id, without decoding the profiles."""
-    columns, found = context.catalog.columns(profiles), np.empty(len(profiles), lane_keys.LANE_FIELDS)
+    distinct = arrays.distinct(profiles)
+    columns, found = context.catalog.columns(distinct), np.empty(len(distinct), lane_keys.LANE_FIELDS)
     for field in ("queue", "tenant", "handler", "concurrency_key"):
         found[field] = columns[field]
     found["rank"] = LOWEST_RANK - columns["priority"]
     namespaces = columns["namespace"] if context.catalog.by_namespace else 0
     found["limit_or_namespace"] = np.where(columns["concurrency_key"] != 0, columns["concurrency_limit"], namespaces)
-    lanes: list[bytes] = found.view(f"V{lane_keys.LANE_BYTES}").tolist()
+    # The jobs of one profile share a bytes object, which is then hashed only once.
+    shared = found.view(f"V{lane_keys.LANE_BYTES}").astype(object)
+    lanes: list[bytes] = shared[distinct.searchsorted(profiles)].tolist()
     return lanes
