@@ -132,7 +132,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         # Retention may have removed the session before the execution.
         workers[row.session] = rows.SessionRow.unpack(session).worker if session is not None else ""
     # The job's row may be missing, because a deleted job is removed before its executions.
-    job_row = job_table.get(view, execution_row[rows.EXECUTION_JOB])
+    job_row = job_table.get_definition(view, execution_row[rows.EXECUTION_JOB])
     return ExecutionRecord(
         execution,
         row,

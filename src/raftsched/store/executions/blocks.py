@@ -106,6 +106,9 @@ class Block:
         if self._results_at > len(value):
             raise StoreCorrupt(f"a block of executions has {len(value)} bytes, which contradicts its header")
 
+    def __contains__(self, execution_key: bytes) -> bool:
+        return self._find(execution_key, _HEADER.size, self._template_at) is not None
+
     @property
     def ids(self) -> Ints:
         return arrays.unpack(self.value[_HEADER.size : self._template_at])

@@ -108,6 +108,8 @@ class PointerReader:
 
     def newest_until(self, execution: int) -> int:
         """Returns the highest existing id that is at most `execution`, or 0."""
+        if self.get(execution):
+            return execution
         cursor = self._reads.cursor(self._table)
         for key, value in cursor.iterprev() if seek_back(cursor, keys.pack_id(execution // PAGE_IDS)) else ():
             ids = _ids_of(key, value)

@@ -11,6 +11,7 @@ segments (store/earlier/columns.py) in place of the block.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from itertools import groupby
 
 from raftsched.store import arrays, id_columns, keys, rows
@@ -26,6 +27,9 @@ from raftsched.store.writer import Writer
 META_COUNT = b"shared_attempts"
 _AS_BLOCK = b"\x01"
 _PAIR_BYTES = 2 * keys.ID_BYTES
+# A list reads the attempts of adjacent executions one by one, and so meets the same few rows many times.
+_cached_block = lru_cache(maxsize=16)(blocks.Block)
+_cached_common = lru_cache(maxsize=16)(AttemptRow.unpack)
 
 
 def count(reader: Reader) -> int:
@@ -59,10 +63,10 @@ def _put(writer: Writer, common: AttemptRow, executions_by_key: dict[bytes, byte
 
 def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
     """Returns an attempt from the `common` fields and the execution's row as it was right after the attempt."""
-    row = rows.ExecutionRow.unpack(execution_row)
-    times_ms = row.leased_ms, row.started_ms, row.ended_ms
-    error = cut_error(row.error)
-    return AttemptRow(row.attempt, common.outcome, *times_ms, common.worker, common.error_class, error, row.token)
+    *_, number, _session, token, leased_ms, _status, started_ms, ended_ms = rows.EXECUTION.unpack_from(execution_row)
+    times_ms = leased_ms, started_ms, ended_ms
+    error = cut_error(execution_row[rows.EXECUTION_ERROR].decode(errors="replace"))
+    return AttemptRow(number, common.outcome, *times_ms, common.worker, common.error_class, error, token)
 
 
 def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
@@ -82,7 +86,7 @@ def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
         if shared is None:
             yield replace(AttemptRow.unpack(value), token=token)
         else:
-            yield attempt_of(AttemptRow.unpack(value), shared)
+            yield attempt_of(_cached_common(value), shared)
 
 
 def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
@@ -116,8 +120,8 @@ def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, bytes]]:
 
 def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
     if key[_PAIR_BYTES:] == _AS_BLOCK:
-        block = blocks.Block(packed)
-        return block.row(keys.pack_id(execution)) if arrays.any_true(block.ids == execution) else None
+        block, execution_key = _cached_block(packed), keys.pack_id(execution)
+        return block.row(execution_key) if execution_key in block else None
     for one in columns.unpack(execution >> CHUNK_BITS, packed):
         if one.first <= execution < one.end:
             return one.part(execution, execution + 1).rows()[0]

@@ -28,6 +28,7 @@ HEAD_BYTES = rows.JOB_SCHEDULE.stop
 ENTRY_BYTES = 1 + HEAD_BYTES
 
 _Row = tuple[bytes, bytes]
+_BLANK_HEAD = bytes(HEAD_BYTES)
 _ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
 # By a page's length: the format that splits it into heads.
 _HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
@@ -40,6 +41,12 @@ def get(reader: Reader, job_key: bytes) -> bytes | None:
     page = reader.get(reader.tables.job_heads, _page_key(job_key)) or b""
     start = _head_start(page, job_key)
     return page[start : start + HEAD_BYTES] + stored
+
+
+def get_definition(reader: Reader, job_key: bytes) -> bytes | None:
+    """Like `get` with one lookup, for callers that need only the name or labels. The row's head may be all zeros."""
+    stored = reader.get(reader.tables.jobs, job_key)
+    return stored if stored is None or stored[0] else _BLANK_HEAD + stored
 
 
 def get_many(reads: Reads, job_keys: Iterable[bytes]) -> list[_Row]:

@@ -20,7 +20,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.table import FEW, ExecutionReader, beyond_gap
+from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
@@ -28,6 +28,9 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 # execution index, so that no read spans two bitmaps.
 _WINDOW = 128
 _WINDOW_COST = 15
+# A read has a high fixed cost, so a scan that uses no bitmaps reads this many ids after a window without a candidate.
+# Among candidates, the caller may stop the scan at any row, and the rest of a wide window would be read in vain.
+_WIDE_WINDOW = 512
 # The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
 _NO_IDS = arrays.ints(())
@@ -108,12 +111,14 @@ def dead_letters(
 
 
 def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes | None]]:
-    """Adds each dead letter's row. The rows are read in growing batches, since many scans end early."""
-    size = FEW
+    """Adds each dead letter's row. The rows are read in batches. The first is smaller, since many scans end early."""
+    size = _WINDOW // 2
     while some := list(islice(entries, size)):
-        execution_keys = [keys.pack_id(execution) for _, _, execution in some]
-        yield from zip(some, map(dict(reader.get_many(execution_keys)).get, execution_keys), strict=True)
-        size = min(_WINDOW, 4 * size)
+        ids = [execution for _, _, execution in some]
+        found, _ = reader.find(arrays.ints(ids))
+        by_id = dict(zip(found.ids.tolist(), found.rows(), strict=True))
+        yield from zip(some, map(by_id.get, ids), strict=True)
+        size = _WINDOW
 
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
@@ -151,6 +156,7 @@ class _Search:
         self._matcher = matcher
         self._kinds = self._matcher.kinds()
         self._unindexed = execution_index.unindexed_until(view)
+        self._window = _WINDOW
 
     def scan(self, newest: int) -> Iterator[Step[int]]:
         matcher = self._matcher
@@ -164,6 +170,7 @@ class _Search:
     def _matches(self, ids: Ints) -> Iterator[Step[int]]:
         matcher = self._matcher
         found = matcher.candidates(self._reader.find(ids)[0])
+        self._window = _WINDOW if found else _WIDE_WINDOW
         for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
             if matcher.matches(execution, execution_row):
                 yield Step(execution, matcher.take_cost(), (execution, execution_row))
@@ -183,7 +190,7 @@ class _Search:
         if is_indexed and self._kinds is not None:
             return self._of_kinds(self._kinds, newest)
         newest = self._reader.newest_until(newest)
-        first = newest - newest % _WINDOW
+        first = newest - newest % self._window
         return arrays.id_range(first, newest + 1 - first), first - 1
 
     def _of_kinds(self, kinds: list[int], newest: int) -> tuple[Ints, int]:

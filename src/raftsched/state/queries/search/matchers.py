@@ -187,7 +187,7 @@ class ExecutionMatcher(_Matcher):
 
     def _job_matches(self, job_key: bytes) -> bool:
         self.cost += LOOKUP_COST
-        job_row = job_table.get(self._view, job_key)
+        job_row = job_table.get_definition(self._view, job_key)
         return job_row is not None and self._tail_matches(job_key, job_row)
 
     def _error_matches(self, execution: int, execution_row: bytes) -> bool:
