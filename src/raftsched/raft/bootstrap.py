@@ -72,9 +72,11 @@ class Bootstrap:
     def check_restore(self, cluster_index: int) -> None:
         """Raises InvalidField if this node was restored, and its cluster has begun from an earlier state.
 
-        `cluster_index` is a leader's commit index or the index of a peer's membership, or 0 if there is none. Neither
-        lies before the state from which the cluster began. A node whose restored index is higher would take the
-        cluster's entries for ones that it has compacted, and acknowledge them without storing them.
+        For example, this node's backup ends at log index 900, but the others have started empty, and are at index 5.
+        This node would take entries 6 to 900 for ones that it has compacted, and acknowledge them without storing them.
+
+        `cluster_index` is a leader's commit index or the log index of a peer's membership entry, or 0 if there is none.
+        Had the cluster begun from this node's backup, neither could be below the backup's index.
         """
         if 0 < cluster_index < self._log.base_index and self._is_restored:
             raise InvalidField(

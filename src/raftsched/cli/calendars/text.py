@@ -106,8 +106,9 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
         for ambiguity in find_ambiguities(
             table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends
         ):
-            # An ambiguity is a sign that not every row of the table is one closed day. With --date-column the user has
-            # asked for one day from every row, so even a fatal ambiguity is only a warning.
+            # An ambiguity is a sign that not every row of the table is one closed day. A strong sign, such as a
+            # column of statuses or lengths, is fatal: it rejects the file. But with --date-column the user has asked
+            # for one day from every row, so every ambiguity is only a warning.
             if ambiguity.is_fatal and not options.date_column:
                 raise ValueError(ambiguity.message)
             content.warnings.append(ambiguity.message)

@@ -37,7 +37,9 @@ async def create_on_any_release(
 ) -> Response:
     """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times.
 
-    If the request has one task's job, a conflict of its request id is decided by `repeats.py`.
+    A node refuses a request id that is reused for a different request. But two sends of a task may differ harmlessly,
+    as in the order of a set. So if the refused request is a single send of a task, `repeats.py` checks whether it
+    repeats the first request. If it does, the first request's job is returned.
     """
     if not (isinstance(request, job_pb2.CreateJobRequest) and has_rules(request.job)):
         return await _create_with_any_delays(client, send, request)
@@ -52,7 +54,11 @@ async def create_on_any_release(
 
 
 def without_rules(request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobRequest:
-    """Returns a copy without the task's RepeatRules. Nodes have no use for them, and 0.1.0 does not know the field."""
+    """Returns a copy without the task's RepeatRules.
+
+    These rules say in what two sends with one request id may differ. Inside the client, they travel in the job's field
+    `wait_reason`. Nodes have no use for them, and 0.1.0 does not know that field.
+    """
     bare = job_pb2.CreateJobRequest(job=request.job, request_id=request.request_id)
     bare.job.ClearField("wait_reason")
     return bare

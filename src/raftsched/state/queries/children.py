@@ -1,4 +1,8 @@
-"""Reads a job's parent, and an execution's children and wait."""
+"""Reads a job's parent, an execution's children, and what an execution waits for.
+
+A *family* is the stored record of one parent execution; see state/rules/children/. Each list of children that the
+parent has started is a *spawn*. Spawns are numbered from 1, and a child's *position* is its index in its spawn.
+"""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -43,9 +47,10 @@ def parent_of(view: View, job: int) -> Family | None:
 
 
 def trace_to_inherit(view: View, execution: int, row: rows.ExecutionRow) -> str:
-    """Returns the trace context of the execution's trigger or one-off job, or "".
+    """Returns the trace context that the execution's children inherit, or "".
 
-    That of a recurring job is left out, because its trace would grow forever.
+    It comes from the call that triggered the execution, or else from the call that created its one-off job. The call
+    that created a recurring job is not used, because its trace would grow forever.
     """
     job_key = keys.pack_id(row.job)
     trace = view.get(view.tables.traces, OF_EXECUTION + keys.pack_id(execution))
@@ -87,7 +92,10 @@ def list_children(
     start: tuple[int, int] = (0, 0),
     limit: int,
 ) -> ChildPage:
-    """Returns a page of children from `start` on, a spawn and a position. Raises ExecutionNotFound or InvalidField."""
+    """Returns a page of children that begins at `start`, a pair of a spawn's number and a position in that spawn.
+
+    A `spawn` of 0 selects all spawns. Raises ExecutionNotFound or InvalidField.
+    """
     executions = ExecutionReader(view)
     if executions.get(keys.pack_id(execution)) is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
@@ -121,7 +129,8 @@ def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
     open_spawns = [one for one in spawns if one.unfinished]
     if not open_spawns:
         return []
-    # Children tend to end in order, so start a little before the first one that would then be unfinished.
+    # Children tend to end in order, so if n have ended, the first unfinished one is probably near position n. The
+    # search starts somewhat before that.
     first = open_spawns[0]
     start = first.number, max(0, first.succeeded + first.failed - _MOST_EXAMINED // 2)
     unfinished = (
@@ -150,7 +159,11 @@ def _each_child(
 
 
 def _state_of(job_row: bytes, execution_row: bytes | None) -> job_pb2.JobState:
-    """Returns the state as the parent counts it: a cancelled job ends with its execution, which may still succeed."""
+    """Returns a child's state as its parent sees it.
+
+    Once the child has an execution, only that counts. A child that is cancelled while it runs is therefore ACTIVE until
+    the execution ends, and may still become SUCCEEDED.
+    """
     if execution_row is not None:
         return _STATE_OF_ENDED.get(execution_row[rows.EXECUTION_STATUS], job_pb2.JOB_STATE_ACTIVE)
     return _STATE_OF_UNFIRED.get(job_row[rows.JOB_STATE], job_pb2.JOB_STATE_CANCELLED)

@@ -57,7 +57,7 @@ class JobRecord:
     step: StepName | None = None
     # When a COMPLETED job was paused, or 0. Such a pause affects only its overlap queue and its backfill.
     completed_paused_ms: int = 0
-    # The family in which the job is a child.
+    # If an execution has spawned this job: that parent's record of its children, its *family*.
     parent: families.Family | None = None
 
     @property
@@ -133,7 +133,10 @@ def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
 
 
 def lane_of(view: View, profile: bytes) -> bytes:
-    """Returns the lane of the profile with this key, without a split by namespace."""
+    """Returns the lane of the profile with this key.
+
+    The lane's key lacks the namespace that is added once a worker is restricted to one (store/queues/lane_keys.py).
+    """
     return read_profile(view, profile).lane
 
 

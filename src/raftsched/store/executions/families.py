@@ -145,7 +145,7 @@ class Wait(NamedTuple):
     through_spawn: int = 0
     fail_fast: bool = False
     repeat: int = 0
-    # The handler has returned `result`, which is in its stored form.
+    # The handler has returned `result`, which is empty, or one byte for its encoding and then the value.
     returned: bool = False
     signal: str = ""
     result: bytes = b""

@@ -23,9 +23,12 @@ def repair_history(
 ) -> int | None:
     """Flags the job's future ticks that have run, and deletes its records of skipped ticks after `after_ms`.
 
-    Returns None if the history needs another call. Otherwise returns the earliest tick in the job's history, which the
-    caller uses as the start of an interval schedule. The result is 0 if that tick may lie before the time that the
-    clock was set back to, and MAX_MS if the job has had no tick.
+    Returns None if the history needs another call. Otherwise returns the earliest tick to which the caller may move an
+    interval job back. The start of an interval schedule is not stored, so the job's history stands in for it:
+
+    * If all the job's ticks are later than the time that the clock was set back to, the result is the first of them.
+    * If the job may have had a tick by that time, its schedule has already begun, and the result is 0: no bound.
+    * If the job has had no tick, the result is MAX_MS.
     """
     rewind, job = context.rewind, keys.unpack_id(job_key)
     if rewind.scanned_job != job:
@@ -59,7 +62,8 @@ def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
 def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
     """Whether the tick is later than the time that the clock was set back to.
 
-    Also keeps the earliest such tick in `rewind.earliest_ms`, or 0 once a tick was not later.
+    Also updates `rewind.earliest_ms`, the result of `repair_history`. That is the earliest tick seen so far, as long as
+    all were later than that time, and otherwise 0.
     """
     rewind = context.rewind
     rewind.earliest_ms = min(rewind.earliest_ms, tick_ms) if tick_ms > rewind.to_ms else 0

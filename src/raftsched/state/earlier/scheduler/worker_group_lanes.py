@@ -3,6 +3,8 @@
 A worker group that can run everything that is ready in a queue, and is not restricted to one namespace, leases from the
 queue's complete set of lanes. Any other group gets a filtered copy, called a view, so that a lease never scans a
 backlog that it cannot take. A view is only a cache: a replica that builds it later grants the same leases.
+
+A queue is identified by its *prefix*: its interned id, with which the key of each of its lanes begins.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -47,5 +47,8 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
 
 
 def is_indexed(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a WAITING job is in the index. The job is absent while the Fire command is processing it."""
+    """Whether a job that waits for its next occurrence (`rows.JOB_WAITING`) is in the index.
+
+    The job is absent while the Fire command is processing it.
+    """
     return context.due.contains(key_of(context, job_key, job_row))

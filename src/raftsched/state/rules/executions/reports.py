@@ -1,4 +1,7 @@
-"""Checks a worker's report about executions against their fencing tokens and their states."""
+"""Checks a worker's report about executions against their fencing tokens and their states.
+
+A *report* says what has happened to leased executions, for example that they have succeeded or failed.
+"""
 
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple, Protocol
@@ -13,7 +16,7 @@ from raftsched.store.executions.batch import ExecutionBatch
 
 
 class ReportedBlock(Protocol):
-    """Executions of one lease, as a packed column."""
+    """The part of a report that is about one lease: its fencing token, and the executions' concatenated 8-byte ids."""
 
     token: int
     executions: bytes

@@ -49,7 +49,7 @@ def fire_job(context: ApplyContext, job_key: bytes) -> None:
 
 
 def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
-    """Fires WAITING jobs that the caller has removed from the due index, and returns the number handled.
+    """Fires waiting jobs that the caller has removed from the due index, and returns the number handled.
 
     That number includes jobs whose occurrence was skipped or queued. Stops when the budget is spent, but always handles
     at least one job.

@@ -1,5 +1,7 @@
 """Stores the idempotency keys of creates, so that a retried request returns the jobs that the first request created.
 
+An idempotency key is here the `request_id` of a create, not the key of the same name that a handler gets.
+
 Each key is stored with a fingerprint (a hash) of its request, which detects reuse of the key for a different request.
 Other calls keep their keys in the same table through `put`, and retention expires them all by age.
 """
@@ -39,7 +41,7 @@ def remember(context: ApplyContext, namespace: str, key: str, fingerprint: bytes
 
 
 def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
-    """Looks up many keys, given in their stored form. Unused keys are absent from the result."""
+    """Looks up many keys, each encoded by `keys.idempotency`. Unused keys are absent from the result."""
     found = {}
     for key, value in context.writer.get_many(context.tables.idempotency, wanted):
         fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack(value)
@@ -48,7 +50,7 @@ def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Kno
 
 
 def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
-    """Records one created job for each key in `own`, given in its stored form.
+    """Records one created job for each key in `own`. The keys are encoded by `keys.idempotency`.
 
     The jobs have consecutive ids, starting at `first`.
     """
