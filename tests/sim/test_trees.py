@@ -40,7 +40,7 @@ def test_a_mutant_is_detected(mutant: Callable[[], AbstractContextManager[object
     for seed in range(1, 24, 2):
         try:
             with mutant():
-                simulate(seed, settings=replace(SETTINGS, fault_s=12.0, clients=2, plan=FaultPlan(())))
+                simulate(seed, settings=replace(SETTINGS, fault_s=12.0, clients=3, workers=1, plan=FaultPlan(())))
         except Violation as error:
             if violation in str(error):
                 return

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from raftsched.model.errors import JobStateForbids, LeaseOver, RaftschedError
 from raftsched.model.retry import WAITING_CLASS
 from raftsched.state.commands import family_walks
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import progress
 from raftsched.state.rules.row_budget import Budget
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
@@ -31,6 +32,7 @@ PARENT = "parent"
 SIGNAL = "paid"
 _LEAVES = ("quick", "quick", "quick", "slow", "moody")
 _DEPTH = 2
+_WALK_EVERY_ENTRIES = 8
 _UNKNOWN_OUTCOMES = ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED")
 # Yields requests of ChildService and receives their responses. It returns "returns", "fails" or "suspends".
 Handler = Generator[Message, Any, str]
@@ -38,10 +40,16 @@ Handler = Generator[Message, Any, str]
 
 @contextmanager
 def slow_trees() -> Iterator[None]:
-    """Lets a log entry create one page, wake one parent and cancel one child, so that other commands come between."""
+    """Creates, wakes and cancels in the smallest steps, so that other commands come between them."""
+    advance = family_walks.advance
+
+    def advance_rarely(context: ApplyContext) -> None:
+        if context.index % _WALK_EVERY_ENTRIES == 0:
+            advance(context)
+
     with (
         mock.patch.object(progress, "Budget", partial(Budget, rows=1)),
-        mock.patch.multiple(family_walks, ROWS=6, AT_ONCE=1),
+        mock.patch.multiple(family_walks, ROWS=6, AT_ONCE=1, advance=advance_rarely),
     ):
         yield
 
@@ -176,6 +184,10 @@ class TreeClient(SimClient):
             job=_job(PARENT, Origin(), self._rng), request_id=f"{self.number}-{self._requests}"
         )
         self._roots.append((await self._call("create", request)).job.id)
+        if self._rng.random() < 0.3:
+            # This cancel meets children that are being created, fired and leased.
+            await asyncio.sleep(self._rng.uniform(0.0, 0.3))
+            await self._cancel_root()
 
     async def _signal_root(self) -> None:
         root = self._rng.choice(self._roots[-2:])
