@@ -45,6 +45,10 @@ def follow_time(world: World) -> None:
             job.exhausted_upstreams |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
     model.propagate_all()
     model.expire()
+    for one in model.overdue_waits():
+        # A timeout is due work like a retry, so a full queue may defer it.
+        if not (may_wait and seen.executions[one.id].waiting):
+            one.state = "WAITING"
     model.advance_backfills()
     model.propagate_all()
     while due := [job for job in model.due() if not stays_unfired(job)]:

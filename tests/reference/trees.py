@@ -133,12 +133,16 @@ class Trees(Deployments):
             pass
         super().propagate_all()
 
+    def overdue_waits(self) -> list[Execution]:
+        """Returns the suspended executions whose timeout has passed."""
+        timed = [one for one in self.executions() if one.state == "SUSPENDED" and one.family.deadline_ms is not None]
+        return [one for one in timed if one.family.deadline_ms <= self.now_ms]
+
     def _recheck(self, one: Execution) -> bool:
         """Returns whether the execution has ended by this call."""
         family = one.family
         if one.state == "SUSPENDED":
-            is_late = family.deadline_ms is not None and family.deadline_ms <= self.now_ms
-            if is_late or self._outcome(one, family.wait):
+            if self._outcome(one, family.wait):
                 one.state = "WAITING"
         elif one.state == "RETURNED" and not family.unfinished:
             self._end(one, "DEAD_LETTER" if family.unshown_failures else "SUCCEEDED")
