@@ -1,5 +1,6 @@
 """ChildService: lets a handler spawn child jobs, and wait for them or for a signal."""
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 
@@ -7,15 +8,15 @@ from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.validate import check_id
-from raftsched.api.children import commands
-from raftsched.api.core_gate import CoreGate
+from raftsched.api.children import commands, signal_values
+from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS
 from raftsched.api.jobs.messages import counts_message
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField, LeaseOver
-from raftsched.state.queries.children import list_children, trace_to_inherit
+from raftsched.model.errors import InvalidField, LeaseOver, ReadTimeout, SignalConflict
+from raftsched.state.queries.children import find_signal, is_being_cancelled, list_children, trace_to_inherit
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import Signalled, Spawned, WaitChecked
@@ -114,7 +115,25 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
                 index=view.state().applied_index,
             )
 
-        return await self._gate.read(read, request.read, context)
+        await self._gate.wait_readable(request.read, context)
+        await self._wait_for_cancel(request, context)
+        return await self._gate.read(read, job_pb2.ReadOptions(), context)
+
+    async def _wait_for_cancel(self, request: child_pb2.ListChildrenRequest, context: RpcContext) -> None:
+        """Waits until a cancel of the spawn has reached all its children. Raises ReadTimeout, which clients retry.
+
+        A large cancel takes many log entries, and a handler may read the results right after it.
+        """
+        try:
+            async with asyncio.timeout(remaining_s(context)):
+                while True:
+                    with self._gate.core.store.read() as view:
+                        if not is_being_cancelled(view, request.execution_id, request.spawn):
+                            return
+                        index = view.state().applied_index
+                    await self._gate.core.committed(index + 1)
+        except TimeoutError:
+            raise ReadTimeout("The spawn's children are still being cancelled. Read again.") from None
 
     async def SignalJob(self, request: child_pb2.SignalJobRequest, context: RpcContext) -> child_pb2.SignalJobResponse:
         command = commands.signal_command(request)
@@ -122,6 +141,20 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         if not request.execution_id:
             await resolve_job(self._gate, request, "id", context)
             command.signal_job.job = request.id
-        sent = await self._gate.submit(command, context)
+        try:
+            sent = await self._gate.submit(command, context)
+        except SignalConflict:
+            job = await self._gate.read(partial(_job_with_equal_signal, request), job_pb2.ReadOptions(), context)
+            if job is None:
+                raise
+            sent = Signalled(job, existed=True)
         assert isinstance(sent, Signalled)
         return child_pb2.SignalJobResponse(job_id=sent.job, existed=sent.existed, index=self._gate.response_index)
+
+
+def _job_with_equal_signal(request: child_pb2.SignalJobRequest, view: View) -> int | None:
+    """Returns the job's id if its stored signal has the request's value, in whatever form."""
+    if (found := find_signal(view, request.id, request.execution_id, request.signal)) is None:
+        return None
+    job, stored = found
+    return job if signal_values.are_equal((stored[0], stored[1:]), (request.encoding, request.value)) else None

@@ -42,7 +42,6 @@ class ChildCalls(ClientPart):
 
     async def _signal(self, signal: str, value: Any, /, **receiver: Any) -> bool:
         try:
-            # The cluster compares a repeated signal by its bytes, and REST, Go and TypeScript write no spaces.
             encoded = encode_result(value, "is", to_compact_json)
         except PlainFailure as failure:
             raise InvalidField(str(failure), field="value") from None

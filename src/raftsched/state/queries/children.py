@@ -82,6 +82,26 @@ def is_in_cancelled_tree(view: View, job: int, execution: int) -> bool:
     return any(one and one.cancelled for one in (families.of_execution(view, execution), spawn, parent_of(view, job)))
 
 
+def is_being_cancelled(view: View, execution: int, spawn: int) -> bool:
+    """Whether the execution has cancelled this spawn, and some of the spawn's children have yet to end."""
+    family = families.of_execution(view, execution)
+    if family is None or not 1 <= spawn <= family.spawns:
+        return False
+    found = families.get_spawn(view, family.id, spawn)
+    return bool(found.cancelled and found.unfinished)
+
+
+def find_signal(view: View, job: int, execution: int, name: str) -> tuple[int, bytes] | None:
+    """Returns the job's id and the stored signal: its encoding's byte, then its value. Give a job or an execution."""
+    family = None
+    while execution not in (0, rows.DISCARDED) and (stored := ExecutionReader(view).get(keys.pack_id(execution))):
+        row = rows.ExecutionRow.unpack(stored)
+        job, family, execution = row.job, families.of_execution(view, execution), row.replayed_as
+    # A recurring job's signals belong to a family, and a one-off's to the job.
+    signal = families.signal_of(view, job, family.id if family else 0, name) or families.signal_of(view, job, 0, name)
+    return (job, signal) if signal else None
+
+
 def list_children(
     view: View,
     execution: int,

@@ -1,5 +1,6 @@
 """ChildService over a real channel, and families in the other services."""
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -8,6 +9,7 @@ import pytest
 
 from raftsched.client import AccessMode, Client, JobNotFound, Role
 from raftsched.model import levels, limits
+from raftsched.state.commands import family_walks
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, child_pb2, child_pb2_grpc, execution_pb2, job_pb2
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.children.support import PART, Parent, start
@@ -120,6 +122,46 @@ async def test_rest_and_python_send_the_same_signal(api: Api, sdk: Client, paren
     async with serving_http(api) as http:
         await http.ok("POST /api/jobs/order:signal", {"signal": "paid", "value": value})
     assert not await sdk.signal(parent.job, "paid", value)
+
+
+async def test_a_repeated_signal_is_compared_by_value(sdk: Client, parent: Parent) -> None:
+    cases = [
+        ("Ada", b'"Ada"', b"Ada"),
+        ("12", b'"12"', b"12"),
+        (None, b"null", b'""'),
+        (1.0, b"1", b"true"),
+        (2**63, b"9223372036854775808.0", b"9223372036854775809"),
+        ({"b": "<", "a": 1}, rb'{"a": 1, "b": "\u003c"}', b"[" * 50_000),
+    ]
+    await parent.spawn(PART)
+    for number, (value, same, other) in enumerate(cases):
+        await sdk.signal(parent.job, str(number), value)
+        for receiver in ({}, {"execution_id": 0, "id": parent.job}):
+            fields = {"signal": str(number), "encoding": "RESULT_ENCODING_JSON", **receiver}
+            sent = await parent.call("SignalJob", value=same, **fields)
+            assert (sent.job_id, sent.existed) == (parent.job, True)
+            async with refused() as error:
+                await parent.call("SignalJob", value=other, **fields)
+            assert error.reason == "SIGNAL_CONFLICT"
+
+
+async def test_a_cancelled_spawn_is_listed_once_all_its_children_have_ended(
+    parent: Parent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(family_walks, "ROWS", 5)
+    monkeypatch.setattr(family_walks, "AT_ONCE", 1)
+    await parent.spawn(*[PART] * 4)
+    await parent.call("CancelChildren", spawn=1)
+    with monkeypatch.context() as patch:
+        patch.setattr("raftsched.api.children.service.remaining_s", lambda _: 0)
+        async with refused() as error:
+            await parent.call("ListChildren", spawn=1)
+    assert error.reason == "READ_TIMEOUT"
+    listing = asyncio.create_task(parent.call("ListChildren", spawn=1))
+    for _ in range(4):
+        # Each log entry advances the cancel by one child.
+        await parent.call("SignalJob", signal="any")
+    assert [child.state for child in (await listing).children] == [job_pb2.JOB_STATE_CANCELLED] * 4
 
 
 @pytest.mark.parametrize(
