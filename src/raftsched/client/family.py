@@ -44,7 +44,8 @@ class Family:
     Every run starts with an empty Family, and rebuilds it from the cluster's responses. A handler that repeats its
     calls in the same order therefore sends the same requests, by which the cluster recognizes each wait.
 
-    Invariant: once `notes.wait` is set, every operation raises Suspended.
+    Invariant: once a wait has suspended this run, which `notes.wait` records, every operation raises
+    Suspended.
 
     Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
     would abandon the other operation halfway.
@@ -103,7 +104,8 @@ class Family:
                 identity = request.through_spawn, request.fail_fast, request.signal
                 request.repeat = self._waits[identity]
                 if limit is not None:
-                    # A timeout that is computed from a deadline is negative in a later run.
+                    # A negative timeout is valid: a handler may compute it from a deadline that has passed by a later
+                    # run.
                     set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
             response: child_pb2.CheckWaitResponse = await call_child_service(calls, request)
             self._waits[identity] += 1
@@ -187,7 +189,8 @@ class Family:
             raise InvalidField(f"holds a {type(job).__name__}; give task.prepare(...) or a JobSpec", field="jobs")
         if job.task._request_id is not None or job.task._sender is not None:
             raise InvalidField("a child has no request_id or sender; the spawn's key prevents duplicates", field="jobs")
-        # A call has its application's default namespace, but a worker runs the jobs of every namespace.
+        # A task's prepared call has its application's default namespace. The parent may be in another, and its children
+        # must be there too.
         return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)
 
 

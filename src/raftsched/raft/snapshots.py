@@ -96,7 +96,7 @@ class Snapshots:
         """
 
     def resume(self, peer: int) -> None:
-        """Starts a transfer if the peer is in SNAPSHOT mode and has none in progress."""
+        """Starts a transfer if the peer needs a snapshot and has none in progress."""
         if self._replication.progress[peer].mode is Mode.SNAPSHOT:
             self.sender.start(peer, self._clock.monotonic())
 

@@ -73,7 +73,7 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
     `naming` lists the command's parameters that select jobs or executions directly, by id or name. If one is given, the
     decorated function runs. With a filter or --all, a bulk action starts instead. With `lists_all`, a plain --all also
     goes to the decorated function. It is plain if it comes without a filter, without `--namespace '*'`, and without
-    another of _OPTIONS.
+    another option that controls a bulk action, such as --yes or --wait.
     """
     _, _, noun = WORDS[kind]
 

@@ -60,8 +60,9 @@ class TaskApp(Origin):
         # The queue of tasks that do not name one.
         self._task_queue = "default"
         # A framework integration, such as the Django app, sets the next three attributes. The first is the name that it
-        # has derived for an application without an explicit name. Unrelated projects may get the same name, so that
-        # name alone never causes a schedule to be removed.
+        # has derived for an application without an explicit name. Workers remove their application's schedules that no
+        # task declares any more. Unrelated projects may get the same derived name, so that name alone does not prove
+        # that a schedule is this application's.
         self._derived_application = ""
         # The application's packages, including those without tasks.
         self._packages: tuple[str, ...] = ()

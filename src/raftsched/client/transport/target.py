@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 class Target:
     """A client's addresses, credentials, caller name and token, with their defaults. Raises InvalidField.
 
-    A client that has both kinds of connection pool gives them the same Target, and so reads its own writes across them.
+    A client may connect both through the gRPC library (channels.py) and through plain sockets (sockets.py). It gives
+    both connection pools the same Target, and so reads its own writes across them.
     """
 
     def __init__(

@@ -1,7 +1,8 @@
 """Runs the walks that cancel, replay or remove families (store/executions/family_walks.py), after each log entry.
 
-Walks take turns, so a small tree never waits for the end of a large one. While any remain, the leader proposes Tick.
-Each step function returns the position at which its walk continues, or None when the walk is done.
+A *walk* applies one such action to a family, in bounded steps. Walks take turns, so a small tree never waits for the
+end of a large one. While any remain, the leader proposes the command Tick, so that an idle cluster has log entries to
+run them after. Each step function returns the position at which its walk continues, or None when the walk is done.
 """
 
 from collections.abc import Callable
@@ -95,7 +96,8 @@ def _replay_children(context: ApplyContext, jobs: range) -> None:
 def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budget) -> Position | None:
     """Deletes the family's rows, each before those that it refers to. Its remaining children become ordinary jobs."""
     writer, table, family = context.writer, context.tables.families, families.get(context.writer, walk.subject)
-    # A parent that ends before its children are created has been cancelled, so this also waits for their creation.
+    # Wait for the family's other walks. If some children are not created yet, the family has been cancelled, and its
+    # CANCEL walk lasts until they are.
     if family.replaying or family_walks.exists(writer, Action.CANCEL, family.id):
         return position
     writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))

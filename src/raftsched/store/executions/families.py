@@ -65,7 +65,8 @@ class Family(NamedTuple):
     cancelled: bool = False
     # The parent's replay is still replaying children, so the counts must not end a wait.
     replaying: bool = False
-    # The handler waited for children before its first spawn. A later run that does so has not skipped a spawn.
+    # The handler waited for children before its first spawn, so that wait covers no children in later runs either.
+    # Without this flag, a run that waits before it spawns is taken to have skipped its spawns, and waits for them all.
     waits_first: bool = False
 
 
@@ -137,7 +138,7 @@ class ChildRange(NamedTuple):
 class Wait(NamedTuple):
     """A parent's current wait. raftsched.v1.CheckWaitRequest explains the fields that it shares."""
 
-    # The latest lease that got the outcome SUSPEND, or whose handler returned.
+    # The fencing token of the latest lease under which CheckWait returned SUSPEND, or the handler returned.
     token: int
     began_ms: int
     deadline_ms: int = NEVER_MS
@@ -152,7 +153,10 @@ class Wait(NamedTuple):
 
     @property
     def identity(self) -> bytes:
-        """Equal for the same wait in different runs of the handler, although `after_spawn` grows as children end."""
+        """A hash that is equal for the same wait in different runs of the handler.
+
+        It omits `after_spawn`, which is higher in a later run if an earlier wait then finds all its children ended.
+        """
         return keys.digest_key((self._replace(token=0, began_ms=0, deadline_ms=0, after_spawn=0).pack(),))
 
     @classmethod
@@ -289,7 +293,7 @@ def ranges(reader: Reads, family: int, spawn: int = 0, position: int = 0) -> Ite
 
 
 def ranges_among(reader: Reads, jobs: Sequence[int]) -> Iterator[tuple[ChildRange, int]]:
-    """Yields each range that has some of these ascending jobs, with their number. Each range takes one seek."""
+    """Yields each range that has some of these ascending jobs, with how many it has. Each takes one seek."""
     cursor, at = reader.cursor(reader.tables.families), 0
     while at < len(jobs) and cursor.set_range(BY_CHILD + keys.pack_id(jobs[at])) and cursor.key().startswith(BY_CHILD):
         found = ChildRange(*_RANGE.unpack(cursor.value()))

@@ -17,7 +17,8 @@ from raftsched.store.writer import Writer
 _KEY = struct.Struct(">cBQI")
 _SPAWN_BYTES = 4
 
-# The next child, as its spawn and its position there. For CANCEL_JOB: the next family, counting down, and 0.
+# The next child, as its spawn and its position there. CANCEL_JOB visits families, newest first, so its pair is the next
+# family's id and an unused 0.
 Position = tuple[int, int]
 
 

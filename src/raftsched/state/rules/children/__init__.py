@@ -1,7 +1,9 @@
 """Executions that spawn child jobs, and wait for them or for a signal. From level 4 on.
 
 A *family* is the record of one parent execution: its spawns with their counts, its current wait, and the waits that
-have timed out. A replay takes the family over. store/executions/families.py has the rows.
+have timed out. A *spawn* is one list of children, which the handler names with a *key*, and the worker *uploads* in
+pages. If the parent becomes a dead letter and is replayed, the new execution takes the family over.
+store/executions/families.py has the rows.
 
     spawn:   uploading --last page--> sealed --a page at a time--> created
                  '--a newer upload of its key, or the parent's end--> discarded
@@ -11,18 +13,21 @@ have timed out. A replay takes the family over. store/executions/families.py has
                 '--------------|------- the wait is over, or times out -----'
                                '--returns too early--> SNOOZED, returned --> SUCCEEDED or DEAD_LETTER
 
-A parent returns too early if a child is unfinished, or has failed without any wait having shown that to the handler.
+A parent *returns too early* if its handler returns while a child is unfinished, or has a failure that was not *shown*:
+no wait for that child has returned to the handler since it failed.
 
 Invariants:
 
 * A key has at most one sealed spawn, whose children all come from one upload. They count as unfinished from the seal
   on, and each is created exactly once.
-* A child has at most one unfinished execution. It is counted when that ends, or when it is cancelled before it fires.
+* A child has at most one unfinished execution. Its spawn counts it as succeeded or failed when that execution ends, or
+  as failed when the child is cancelled before it fires.
 * An execution is *suspended* if it is SNOOZED, and its family's wait has the token of its last lease. Like any SNOOZED
   execution it has an entry in the due index, at the wait's deadline, so timeouts and cancels need no rule of their own.
-* No wake-up is lost: if the wait of a suspended execution is over, its family is in the queue TO_RECHECK.
-* Commands and listeners only add to that queue. Parents wake or end after the entry's last command, so no rule finds
-  an execution changed that it has just read.
+* No wake-up is lost: if the wait of a suspended execution is over, its family is in TO_RECHECK, the stored queue of
+  waits to evaluate again.
+* A command that may end a wait, such as a child's Ack, only adds to that queue. Parents wake or end after the entry's
+  last command, so no rule finds an execution changed that it has just read.
 * A parent that has ended has no wait and no upload. Its children are still counted.
 * Nothing below a cancelled family or spawn is leased, woken or replayed (cancelling.py).
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no

@@ -1,10 +1,10 @@
 """Cancels a parent's descendants.
 
-A cancel flags the family or the spawn, and starts a walk over its children. The walk revokes each unfinished child, and
-cancels that child's own family. The flags are never cleared.
+A cancel flags the family or the spawn, and starts a *walk*: a pass over its children that may take many log entries.
+The walk cancels each unfinished child, and cancels that child's own family. The flags are never cleared.
 
-Invariant: nothing below a flag is leased, replayed or woken. Until the walks have arrived, those rules find the flag by
-looking upwards, with `is_cancelled`.
+Invariant: no descendant of a flagged family or spawn is leased, replayed or woken. A walk may not have reached it yet,
+so the rules for those three actions check its ancestors' flags, with `is_cancelled`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -59,7 +59,10 @@ def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
 
 
 def cancel_below_job(context: ApplyContext, job_key: bytes) -> None:
-    """Cancels the job's open families. This reaches those of its dead letters, which no revocation does."""
+    """Cancels the families of the job's unfinished executions and unresolved dead letters.
+
+    Cancelling only the job's executions would miss a dead letter's children, because a dead letter has already ended.
+    """
     job = keys.unpack_id(job_key)
     if newest := next(_newest_families(context, job), None):
         family_walks.begin(context.writer, context.index, Walk(Action.CANCEL_JOB, job), (newest.id, 0))
@@ -116,7 +119,7 @@ def are_cancelled(context: ApplyContext, children: ChildRange | None) -> bool:
 def without_cancelled(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Filters the executions that were picked for a lease: ends those below a cancel, and returns the others."""
+    """Filters the executions that were picked for a lease: ends those in a cancelled tree, and returns the rest."""
     jobs = [rows.number_at(execution_row, rows.EXECUTION_JOB) for execution_row in execution_rows]
     cancelled: set[int] = set()
     for children, _ in families.ranges_among(context.writer, sorted(jobs)):

@@ -22,7 +22,7 @@ def leased_row(context: ApplyContext, execution: int, token: int) -> bytes:
 
 
 def family_for(context: ApplyContext, execution: int, execution_row: bytes) -> Family:
-    """Returns the execution's family. A new one is not stored before `keep`, so the command can still be refused."""
+    """Returns the execution's family. Only `keep` stores a new one, so a refused command leaves none behind."""
     if family := families.of_execution(context.writer, execution):
         return family
     job = keys.unpack_id(execution_row[rows.EXECUTION_JOB])

@@ -11,7 +11,8 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.executions import families
 
-# The step of each queue. It gets the last id of an item's key and the item's value, and may queue the item again.
+# For each queue of deferred work (see store/executions/families.py), the function that handles one item. It gets the
+# last id of an item's key and the item's value, and may queue the item again.
 _STEPS = {
     families.TO_RECHECK: waiting.recheck,
     families.TO_CREATE: spawning.create_page,

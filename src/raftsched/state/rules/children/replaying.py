@@ -15,7 +15,11 @@ def is_refused(context: ApplyContext, job: int, execution: int) -> bool:
 
 
 def on_replayed(context: ApplyContext, dead_letter: rows.ExecutionRow, execution: int, replay: int) -> None:
-    """Counts a child as unfinished again. A parent's replay takes the family over, and replays its dead letters."""
+    """Updates the families after a dead letter was replayed.
+
+    If it is a child, its parent counts it as unfinished again. If it is a parent, the new execution takes over its
+    family, and the children that are dead letters are replayed too.
+    """
     writer = context.writer
     if siblings := families.range_of(writer, dead_letter.job):
         families.count_replay(writer, siblings, dead_letter.changed_ms)

@@ -1,4 +1,7 @@
-"""Keeps the result of a parent that returns too early, and ends the parent once its last child has ended."""
+"""Keeps the result of a parent that returns too early, and ends the parent once its last child has ended.
+
+A return is *too early* if a child is unfinished, or has a failure that no wait has reported to the handler.
+"""
 
 from collections.abc import Sequence
 
@@ -16,7 +19,8 @@ from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 
-# An Ack has no budget. A parent with more spawns is suspended unread, and left to the budgeted `waiting.recheck`.
+# An Ack cannot stop halfway, so it reads at most this many spawns of a parent. A parent with more is suspended even if
+# its children have all ended. `waiting.recheck`, whose work per log entry is limited, then reads them and ends it.
 _MOST_SPAWNS_READ = 10
 
 
@@ -58,7 +62,7 @@ def are_held(context: ApplyContext, batch: ExecutionBatch) -> Mask:
 
 
 def end(context: ApplyContext, execution_key: bytes, execution_row: bytes, result: bytes, spawns: list[Spawn]) -> None:
-    """Ends a parent that has returned, and whose children have all ended. It has left the due index."""
+    """Ends a parent that has returned, and whose children have all ended. The caller has removed its due entry."""
     # The last attempt resumes without a worker, only to end by the usual rules.
     resumed = next_state(ExecutionState(execution_row[rows.EXECUTION_STATUS]), Event.CHILDREN_ENDED)
     execution_row = rows.changed_execution(execution_row, status=status(resumed), changed_ms=0)

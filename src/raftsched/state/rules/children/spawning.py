@@ -16,7 +16,8 @@ from raftsched.store.executions import families
 from raftsched.store.executions.families import ChildRange, Family, Spawn, Upload
 from raftsched.store.writer import has_at_least
 
-# The cost of a page in rows of the budget: a fixed part, and one row for this many bytes.
+# A log entry's work is limited, and measured in rows written. A page counts as a fixed part, and one row for this many
+# bytes.
 _PAGE_ROWS = 10
 _BYTES_PER_ROW = 1_024
 
@@ -118,7 +119,7 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
     page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
     jobs = _columns(page.create_jobs)
     if excess_ms := context.rewind.excess_ms(keys.unpack_id(value[: keys.ID_BYTES]), context.now_ms):
-        # The delays were counted from a clock that has been set back since.
+        # The clock has been set back since the page arrived, so due times that came from a delay move back too.
         due_ms = [max(0, one - excess_ms) if at in jobs.delayed else one for at, one in enumerate(jobs.due_ms)]
         jobs = replace(jobs, due_ms=due_ms)
     context.trace = page.trace

@@ -25,7 +25,8 @@ from raftsched.v1.child_pb2 import (
 )
 from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED
 
-# The costs of checking a wait again, and of waking or ending its execution, in rows of the budget.
+# The costs of checking a wait again, and of waking or ending its execution, in the unit of a log entry's work limit:
+# rows written.
 _RECHECK_ROWS = 5
 _WAKE_ROWS = 30
 
@@ -114,12 +115,12 @@ def _evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequenc
 
 
 def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: failures.Failure) -> None:
-    """Applies a worker's snooze. If its lease got the outcome SUSPEND, the snooze lasts until the wait is over."""
+    """Applies a worker's snooze. If CheckWait returned SUSPEND under this lease, it lasts until the wait ends."""
     family = families.of_execution(context.writer, execution)
     wait = families.wait_of(context.writer, family) if family else None
     if family and wait and wait.token == rows.number_at(execution_row, rows.EXECUTION_TOKEN):
         report = replace(report, classes=(WAITING_CLASS,), retry_after_ms=max(0, wait.deadline_ms - context.now_ms))
-        # The handler has got this far, so `max_elapsed` counts again from its next failure.
+        # Time spent waiting must not use up the retry policy's `max_elapsed`, so that limit starts over.
         execution_row = rows.changed_execution(execution_row, first_began_ms=0)
         # The wait may have ended while the report was on its way.
         families.recheck_later(context.writer, family.id)
@@ -138,11 +139,13 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     if row.status != ExecutionState.SNOOZED or row.token != wait.token:
         return
     if row.cancel_requested or cancelling.is_cancelled(context, family):
-        # The handler returned too early to succeed in spite of a cancel, or an ancestor's cancel is on its way.
+        # Either an ancestor was cancelled, or the handler was asked to stop and returned anyway. Such a return normally
+        # counts as a success, but not for a parent that had to be suspended.
         revoke(context, execution_key, execution_row, CANCEL_REASON_REQUESTED)
         return
     spawns = _covered(context, family, wait)
-    # A rewind may have moved the deadline before the snooze's end. The next run then suspends until the new deadline.
+    # `changed_ms` is the end of the snooze. If a clock rewind has moved the wait's deadline before it, the parent is
+    # woken although its wait is not over, so that its next run snoozes until the new deadline.
     if _evaluate(context, family, wait, spawns).outcome == WAIT_OUTCOME_SUSPEND and row.changed_ms <= wait.deadline_ms:
         return
     context.writer.written_rows += _WAKE_ROWS
