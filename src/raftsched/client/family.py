@@ -44,8 +44,7 @@ class Family:
     Every run starts with an empty Family, and rebuilds it from the cluster's responses. A handler that repeats its
     calls in the same order therefore sends the same requests, by which the cluster recognizes each wait.
 
-    Invariant: once a wait has suspended this run, which `notes.wait` records, every operation raises
-    Suspended.
+    Invariant: once a wait has suspended this run, which `notes.wait` records, every operation raises Suspended.
 
     Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
     would abandon the other operation halfway.

@@ -44,7 +44,7 @@ class Upgrade:
     def step(self, now_s: float) -> float | None:
         """Appends SetLevel if this node leads and all members are ready.
 
-        Returns 0.0 if it did, since a step is then due, and otherwise None.
+        Returns 0.0 if it did, so that the core thread's loop runs again without sleeping, and otherwise None.
         """
         if self._machine.level != self._level:
             self._on_level_changed()
@@ -61,8 +61,9 @@ class Upgrade:
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
         steps = [next_level]
-        # Level 3 migrates paused workflows by a guess, which level 4 corrects (state/commands/pause_migration.py). The
-        # migration runs at the end of an entry, so a cluster that can reach both levels does so in one entry.
+        # Level 2 did not record which workflows are paused. At level 3 a migration guesses that from their steps'
+        # states, but at level 4 it also checks the audit trail (state/commands/pause_migration.py). The migration runs
+        # at the end of an entry, so a cluster that can reach both levels does so in one entry.
         if next_level == levels.LEVEL_3 and all(one and one.highest >= levels.LEVEL_4 for one in releases.values()):
             steps.append(levels.LEVEL_4)
         if not self._replica.append_level([_set_level(level) for level in steps]):

@@ -37,7 +37,8 @@ class AccessState:
     def by_hash(self) -> Mapping[bytes, Grant]:
         """The grants that have a token, by the SHA-256 hash of the token.
 
-        A token that was replaced with an overlap has its former grant, which expires at the end of the overlap.
+        A replaced token may stay valid for a while, its *overlap*. It maps to its former grant, which expires at the
+        end of the overlap.
         """
         every = (one for stored in self.by_name.values() for one in (stored, *stored.replaced))
         return {one.token_sha256: one.grant for one in every if one.token_sha256}

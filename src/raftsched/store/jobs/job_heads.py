@@ -58,7 +58,8 @@ class JobHeads:
     def __init__(self, writer: Writer, jobs: Ints) -> None:
         pages = _Pages(writer, jobs)
         if not arrays.all_true(pages.has_entry):
-            # This is the whole migration to level 4: a job's row is split when the job next fires.
+            # Before level 4, a job's head and definition shared one row. No scan migrates such rows: each is split
+            # here, when its job next fires.
             job_table.split(writer, arrays.as_keys(np.sort(jobs[~pages.has_entry])))
             pages = _Pages(writer, jobs)
         self._writer, self._pages = writer, pages

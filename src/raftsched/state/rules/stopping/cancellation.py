@@ -58,7 +58,8 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Contai
     """Cancels a job and its unfinished executions.
 
     The caller has checked that no handler is running any of them. Each is ready, waits for its next attempt, or is
-    leased to a worker that has agreed not to start it. Only those in `revoked` may run; their workers are notified.
+    leased to a worker that has agreed not to start it. The exceptions are those in `revoked`, which may be running;
+    their workers are asked to stop.
     """
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
@@ -104,7 +105,10 @@ def cancel_older(context: ApplyContext, job_key: bytes) -> None:
 
 
 def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: int = 0) -> None:
-    """Writes the job's CANCELLATION timer. store/keys.py describes `position`."""
+    """Schedules the next step of cancelling the job's older executions.
+
+    `position` says where that step resumes; see CANCELLATION in store/keys.py.
+    """
     timer_key = keys.deadline(keys.CANCELLATION, context.now_ms + delay_ms, job)
     context.writer.put(context.tables.deadlines, timer_key, position)
 
