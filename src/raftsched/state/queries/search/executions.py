@@ -186,9 +186,10 @@ class _Search:
                 span = execution_index.span_ms(self._view, bits, newest)
                 if span is not None and not self._matcher.overlaps(*span):
                     return _NO_IDS, max((newest >> bits << bits) - 1, self._unindexed)
-        self._matcher.cost += _WINDOW_COST
         if is_indexed and self._kinds is not None:
+            self._matcher.cost += _WINDOW_COST
             return self._of_kinds(self._kinds, newest)
+        self._matcher.cost += _WINDOW_COST * self._window // _WINDOW
         newest = self._reader.newest_until(newest)
         first = newest - newest % self._window
         return arrays.id_range(first, newest + 1 - first), first - 1
