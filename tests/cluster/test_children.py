@@ -5,8 +5,6 @@ import sys
 from itertools import pairwise
 from pathlib import Path
 
-import pytest
-
 from raftsched.client import SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
@@ -15,7 +13,6 @@ from tests.waiting import DEADLINE_S, until
 EXAMPLES = ("mail_intake", "staged_import")
 
 
-@pytest.mark.soak
 def test_the_examples_survive_a_killed_worker_and_a_killed_leader(cluster: Cluster, tmp_path: Path) -> None:
     addresses = list(cluster.addresses.values())
 

@@ -140,7 +140,18 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
     found = await (await teams.client(Role.WORKER, queues=["mail"])).who_am_i()
     assert (found.caller.name, found.mode) == ("t1", AccessMode.ENFORCE)
     assert (found.grant.role, found.grant.namespace, found.grant.queues) == (Role.WORKER, "shop", ("mail",))
-    assert found.calls == ("BulkChangeKeys", "Claim", "Complete", "Connect", "GetResult", "WhoAmI")
+    assert found.calls == (
+        "BulkChangeKeys",
+        "CancelChildren",
+        "CheckWait",
+        "Claim",
+        "Complete",
+        "Connect",
+        "GetResult",
+        "ListChildren",
+        "SpawnChildren",
+        "WhoAmI",
+    )
 
 
 async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(

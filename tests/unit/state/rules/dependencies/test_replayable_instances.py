@@ -286,7 +286,9 @@ def _dead_letters(world: Graph, jobs: Sequence[int]) -> list[int]:
 def test_any_graph_runs_every_tick_that_is_replayed_and_keeps_no_others(world: Graph, seed: int) -> None:
     chance, node = random.Random(seed), world.node
     upstreams = [chance.sample(range(at), chance.randint(at > 1, min(at, 2))) for at in range(6)]
-    rules = {at: chance.choice((ALL_SUCCESS, *Rule)) for at in range(6)}
+    # An error step does not run for every tick.
+    met_by_successes = [rule for rule in Rule if rule != Rule.ANY_FAILED]
+    rules = {at: chance.choice((ALL_SUCCESS, *met_by_successes)) for at in range(6)}
     jobs, given_up = world.create(upstreams, rules=rules, every_ms=MINUTE_MS), set()
     minutes = []
     for _ in range(12):
