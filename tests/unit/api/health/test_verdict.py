@@ -251,8 +251,10 @@ async def test_many_successes_hide_nothing_at_earlier_levels(
     monkeypatch.setattr(failing, "MAX_WORK", 50)
     async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
         harness = Harness(client, api.core)
-        await client.create_many([JobSpec("h", run_at=harness.now)] * 900)
-        api.core.succeed(harness.lease_after(seconds=0))
+        # Together they fill several of a scan's widest reads.
+        for _ in range(3):
+            await client.create_many([JobSpec("h", run_at=harness.now)] * 900)
+            api.core.succeed(harness.lease_after(seconds=0))
         assert (await client.health(linearizable=True)).verdict == expected
         await harness.create(run_at=harness.now)
         api.core.fail(harness.lease_after(seconds=0))
