@@ -3,7 +3,8 @@
 from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
-from tests.reference.jobs import MINUTE_MS, SUSPENDED, Execution, Job
+from tests.reference.jobs import SUSPENDED, Execution, Job, moment
+from tests.reference.specs import is_key_taken, is_tenant_full
 from tests.reference.world import Step, World
 
 # A backlog has many identical jobs, so a sample is enough.
@@ -23,7 +24,10 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_NEEDED": lambda _, job: job.is_error_step and (bool(job.skipped) or _may_lack_upstream(job)),
     "OVERLAP": lambda _, job: bool(job.skipped) or job.has_backlog,
     "CATCHING_UP": lambda _, job: job.is_backfilling,
-    "CALENDAR_EXCLUDED": lambda world, job: job.next_ms - MINUTE_MS in world.model.closed[job.spec.namespace],
+    "LIMIT_FULL": lambda world, job: job in world.model.due() and is_tenant_full(job.spec, world.model.running()),
+    "CONCURRENCY_KEY_TAKEN": lambda world, job: (
+        job in world.model.due() and is_key_taken(job.spec, world.model.running())
+    ),
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.skipped) or any(one.deadline_ms for one in job.executions),
     "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),
@@ -66,7 +70,16 @@ def _is_true(world: World, job: Job, response: Explanation) -> bool:
     if response.execution_id:
         (execution,) = [one for one in job.executions if one.id == response.execution_id]
         return response.reason in _OF_EXECUTION and _OF_EXECUTION[response.reason](execution)
+    if response.reason == "CALENDAR_EXCLUDED":
+        named = [at for at in world.model.closed[job.spec.namespace] if f"{moment(at):%H:%M}" in response.summary]
+        return bool(job.spec.calendars) and any(_is_between_runs(job, at) for at in named)
     return response.reason in _OF_JOB and _OF_JOB[response.reason](world, job)
+
+
+def _is_between_runs(job: Job, tick_ms: int) -> bool:
+    """Whether the tick lies between the job's last run, if that is kept, and its next."""
+    last_ms = next((one.time_ms for one in job.executions[-1:] if not one.is_removed), 0)
+    return last_ms < tick_ms < job.next_ms
 
 
 def _may_lack_upstream(job: Job) -> bool:

@@ -330,8 +330,9 @@ class Deployments(Model):
         for job in old:
             if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
                 self._hand_over_occurrences(job, new[0])
-        if old and not old[0].workflow and not (old[0].is_retired or old[0].is_gone):
-            old[0].replaced_by = new[0]
+        for job in old:
+            if (job.spec.name or not job.workflow) and not (job.is_retired or job.is_gone):
+                job.replaced_by = next((one for one in new if one.step == job.step), None)
         self._retire(old)
 
     def _hand_over_ticks(self, job: Job, successors: list[Job]) -> None:

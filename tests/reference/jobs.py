@@ -241,9 +241,9 @@ class Job:
 
     @property
     def successor(self) -> "Job | None":
-        """The next existing job of this job's name, outside workflows.
+        """The next existing job of this job's name, or of its step name if it is a step with a job name.
 
-        Its downstreams get the outcomes of this job's last runs.
+        Its downstreams outside its workflow get the outcomes of this job's last runs.
         """
         successor = None if self.is_gone else self.replaced_by
         while successor and successor.is_gone:

@@ -31,6 +31,8 @@ class Notification(NamedTuple):
     may_begin: bool
     # The number of the execution that has ended, or 0 for an outcome without an execution.
     number: int = 0
+    # The outcome is that of a predecessor of `job`.
+    is_forwarded: bool = False
 
 
 def evaluate_rule(rule: str, ends: list[str | None]) -> str | None:
@@ -76,6 +78,10 @@ class Model:
 
     def executions(self) -> list[Execution]:
         return [one for job in self.present() for one in job.executions if not one.is_removed]
+
+    def running(self, *, besides: Execution | None = None) -> list[JobSpec]:
+        """Returns the settings of the executions that count towards limits."""
+        return [one.spec for one in self.executions() if one.state == "RUNNING" and one is not besides]
 
     def due(self) -> list[Job]:
         return [
@@ -435,13 +441,15 @@ class Model:
             self.evaluate(notification.job)
         elif notification.end != _FINISHED:
             for job in self.downstreams(notification.job):
+                if notification.is_forwarded and job.workflow and job.workflow == notification.job.workflow:
+                    continue
                 if not any(job is late and notification is past for late, past in self._too_early):
                     self._receive(job, notification)
             if notification.job.recurs and (successor := notification.job.successor) and successor.recurs:
-                self._notifications.append(notification._replace(job=successor))
+                self._notifications.append(notification._replace(job=successor, is_forwarded=True))
 
     def _receive(self, job: Job, notification: Notification) -> None:
-        upstream, time_ms, end, may_begin, number = notification
+        upstream, time_ms, end, may_begin, number, _ = notification
         key = time_ms if upstream.recurs else ONCE
         if may_begin and key != ONCE and job.has_finished_tick(key) and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.
@@ -522,7 +530,9 @@ class Model:
         elif now == "unmet" and job.is_error_step and job.recurs:
             # The tick is skipped permanently, as if the overlap policy had refused its start.
             job.decided[key] = "started"
-            self.skip(job, key)
+            # A tick can arrive again from an upstream's successor, and still counts once.
+            if key not in job.skipped:
+                self.skip(job, key)
         elif now == "unmet":
             job.was_unmet = True
             self.counts[job.spec.namespace, "skipped"] += job.recurs and key not in job.revived

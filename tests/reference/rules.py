@@ -12,7 +12,7 @@ from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
 from tests.reference import advice, tree_calls
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
-from tests.reference.specs import SECRET, TENANT_LIMIT
+from tests.reference.specs import SECRET, is_key_taken, is_tenant_full
 from tests.reference.world import RuleBroken, Step, World, attempt
 
 RULES = {
@@ -94,10 +94,8 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
     executions = world.model.executions()
 
     def is_blocked(one: Execution) -> bool:
-        others = [other.spec for other in executions if other.state == "RUNNING" and other is not one]
-        is_key_taken = any(spec.concurrency_key and spec.namespace == one.spec.namespace for spec in others)
-        is_tenant_full = sum(bool(spec.tenant) for spec in others) >= TENANT_LIMIT
-        return bool((one.spec.concurrency_key and is_key_taken) or (one.spec.tenant and is_tenant_full))
+        others = world.model.running(besides=one)
+        return is_key_taken(one.spec, others) or is_tenant_full(one.spec, others)
 
     for one in filter(is_blocked, taken):
         raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
@@ -180,8 +178,7 @@ def occurrences_are_listed(world: World, step: Step) -> Iterator[str]:
         found = [*world.client.occurrences(job.id)]
         ranges = [one for one in found if one.skipped and one.skipped != "CALENDAR"]
         ran = {ms(one.scheduled_for): one.execution.id for one in found if one.execution}
-        # An execution that has missed its start deadline may be listed as a skip.
-        expected = {one.time_ms: one.id for one in job.executions if one.time_ms in ran or not _may_have_expired(one)}
+        expected = {one.time_ms: one.id for one in job.executions if one.time_ms in ran or not _may_show_as_skip(one)}
         skipped = {
             at for at in job.skipped for one in ranges if one.scheduled_for <= moment(at) <= one.last_scheduled_for
         }
@@ -207,7 +204,7 @@ def past_ticks_are_explained(world: World, step: Step) -> Iterator[str]:
         is_closed = tick_ms in world.model.closed[job.spec.namespace]
         is_pending = job.is_backfilling and tick_ms in job.backfill.ticks_ms
         errors = {
-            "omits its execution": not all(map(_may_have_expired, ran)) and named.isdisjoint(one.id for one in ran),
+            "omits its execution": not all(map(_may_show_as_skip, ran)) and named.isdisjoint(one.id for one in ran),
             "omits its skip": tick_ms in job.skipped and "NO_RECORD" in reasons,
             "omits its backfill": is_pending and not any("backfill" in one.summary.lower() for one in found),
             "blames the calendar": "CALENDAR_EXCLUDED" in reasons and not is_closed,
@@ -225,8 +222,10 @@ def _one_with_history(world: World, step: Step) -> list[Job]:
     return step.rng.sample(jobs, min(len(jobs), 1))
 
 
-def _may_have_expired(one: Execution) -> bool:
-    return one.state == "CANCELLED" and one.deadline_ms is not None
+def _may_show_as_skip(one: Execution) -> bool:
+    """Whether it never started, and may have missed its start deadline or was the backfill of a skipped tick."""
+    is_still_skipped = one.is_backfilled and not one.attempts and one.time_ms in one.job.skipped
+    return one.state == "CANCELLED" and (one.deadline_ms is not None or is_still_skipped)
 
 
 def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:

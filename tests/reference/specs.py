@@ -212,3 +212,13 @@ def describe(resource: Resource | Node) -> str:
         "kept 1 s": spec.retention,
     }
     return f"{resource.name or 'job'}({', '.join(parts + [text for text, is_set in optional.items() if is_set])})"
+
+
+def is_key_taken(spec: JobSpec, running: list[JobSpec]) -> bool:
+    return bool(spec.concurrency_key) and any(
+        one.concurrency_key and one.namespace == spec.namespace for one in running
+    )
+
+
+def is_tenant_full(spec: JobSpec, running: list[JobSpec]) -> bool:
+    return bool(spec.tenant) and sum(bool(one.tenant) for one in running) >= TENANT_LIMIT
