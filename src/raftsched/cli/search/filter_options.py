@@ -19,7 +19,6 @@ from raftsched.cli.parsing.values import (
     PAIR,
     ZONE,
     Keyword,
-    WholeNumber,
     enum_choice,
     local_zone_name,
     parse_zone,
@@ -69,7 +68,7 @@ _SHARED: Options = {
     "handler": _option("--handler", None, "Match this handler."),
     "queue": _option("--queue", None, "Match this queue.", type=QUEUE),
     "labels": _option("--label", "KEY=VALUE", "Match this label; repeat to require several.", type=PAIR, multiple=True),
-    "parent_job_id": _option("--parent", "JOB_ID", "Match the direct children of this job.", type=WholeNumber(1)),
+    "parent_job_id": _option("--parent", "JOB", "Match the direct children of this job.", type=JOB),
 }
 _JOBS: Options = {
     **_SHARED,

@@ -208,3 +208,10 @@ async def test_the_downstreams_of_a_completed_root_name_it(harness: Harness) -> 
             True,
         )
     assert (await harness.client.explain(either)).blocking_job_ids == (other,)
+
+
+async def test_an_error_step_is_not_needed_after_a_success(harness: Harness) -> None:
+    upstream = await harness.create()
+    step = await harness.create(depends_on=[upstream], rule=DependencyRule.ANY_FAILED)
+    harness.core.succeed(harness.lease_after(seconds=0))
+    await why(harness, step, "NOT_NEEDED", "no upstream failed")

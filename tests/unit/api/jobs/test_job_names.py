@@ -29,7 +29,7 @@ CHANGES: dict[str, Callable[[Client, datetime], Awaitable[Any]]] = {
 }
 # These id fields need no variant by name. The first two are output only, and a workflow is adopted precisely because it
 # has no name.
-NO_REFERENCES = {"Job.workflow_id", "Job.id", "WorkflowDefinition.adopt_id"}
+NO_REFERENCES = {"Job.workflow_id", "Job.id", "Parent.job_id", "WorkflowDefinition.adopt_id"}
 NAMED_ELSEWHERE = {"Backfill.job_id": "job_name", "ListExecutionsRequest.job_id": "filter"}
 
 
@@ -61,7 +61,10 @@ def test_every_call_that_takes_an_id_takes_a_name(kind: type) -> None:
 
 
 async def test_every_method_looks_its_name_up(api: Api) -> None:
-    rest = {"CompareSchedulesRequest": {"new_job": {"handler": "h", "cron": {"expression": "@daily"}}}}
+    rest = {
+        "CompareSchedulesRequest": {"new_job": {"handler": "h", "cron": {"expression": "@daily"}}},
+        "SignalJobRequest": {"signal": "paid"},
+    }
     for method, kind in REQUESTS.items():
         for field in kind.DESCRIPTOR.fields:
             if field.message_type is job_pb2.JobName.DESCRIPTOR:

@@ -34,7 +34,7 @@ def order(is_root: bool) -> None:
 def cluster() -> Iterator[LocalCluster]:
     """Has the job 1, whose children are 2 and the dead letter 3. The child of job 2 is 4, which waits for a signal."""
     with LocalCluster(app, raise_errors=False) as cluster:
-        order.send(True)
+        order.using(job_name="root").send(True)
         cluster.run_until_idle()
         yield cluster
 
@@ -56,11 +56,12 @@ def test_a_tree_is_shown_and_filtered() -> None:
     assert "job 1, execution 1" in cli.text("job", "get", "2")
     for group in ("job", "execution", "dead-letter"):
         assert "bounce" in cli.text(group, "list", "--parent", "1")
+        assert "bounce" in cli.text(group, "list", "--parent", "root")
         assert "bounce" not in cli.text(group, "list", "--parent", "2")
 
 
 def test_a_bulk_delete_says_why_children_stay() -> None:
-    assert "its parent still needed it" in cli.run("job", "delete", "--parent", "1", "--yes").stdout
+    assert "its parent still needed it" in cli.run("job", "delete", "--parent", "root", "--yes").stdout
 
 
 def test_one_command_cancels_parents_before_their_children() -> None:
