@@ -124,7 +124,8 @@ func permanentIfRefused(err error) error {
 // A WaitOption configures [Execution.Wait] or [WaitSignal].
 type WaitOption func(*pb.CheckWaitRequest)
 
-// WaitTimeout ends a wait with [ErrWaitTimeout], this long after the first run reached it. Zero only checks.
+// WaitTimeout ends a wait with [ErrWaitTimeout], this long after the first run reached it.
+// Later runs get the same error, so a timeout of zero cannot be used to poll.
 func WaitTimeout(timeout time.Duration) WaitOption {
 	return func(r *pb.CheckWaitRequest) { r.Timeout = durationpb.New(max(timeout, 0)) }
 }

@@ -260,7 +260,7 @@ type CheckWaitRequest struct {
 	// The number of earlier waits with the same through_spawn, fail_fast and signal, under this lease. Together with
 	// those fields it identifies the wait when the handler starts again.
 	Repeat uint32 `protobuf:"varint,7,opt,name=repeat,proto3" json:"repeat,omitempty"`
-	// Counted from the first call for this wait. Up to 1 year; none when unset. Zero only checks.
+	// Counted from the first call for this wait. Up to 1 year; none when unset. Zero never suspends.
 	Timeout       *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

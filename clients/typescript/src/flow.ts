@@ -16,7 +16,7 @@ const MAX_STEP_NAME = 150;
 const FULL_DISKS_SNOOZE_MS = 30_000;
 
 export interface WaitOptions {
-  /** Throws WaitTimeout this long after the first run reached the wait. 0 only checks. Default: no timeout. */
+  /** Throws WaitTimeout this long after the first run reached the wait, and again in later runs. Default: never. */
   timeoutMs?: number;
   /** Ends the wait as soon as one child has failed. The others continue, unless the handler cancels them. */
   failFast?: boolean;

@@ -17,7 +17,7 @@ COMMENTS = {
     'raftsched.v1.CheckWaitRequest.fail_fast': 'Also ends the wait when one of those children has failed.',
     'raftsched.v1.CheckWaitRequest.signal': 'Waits for the signal of this name instead of children. The three fields above must then be unset.',
     'raftsched.v1.CheckWaitRequest.repeat': 'The number of earlier waits with the same through_spawn, fail_fast and signal, under this lease. Together with those fields it identifies the wait when the handler starts again.',
-    'raftsched.v1.CheckWaitRequest.timeout': 'Counted from the first call for this wait. Up to 1 year; none when unset. Zero only checks.',
+    'raftsched.v1.CheckWaitRequest.timeout': 'Counted from the first call for this wait. Up to 1 year; none when unset. Zero never suspends.',
     'raftsched.v1.WaitOutcome.WAIT_OUTCOME_SUSPEND': 'Leave the handler, and report a Failure with snooze, retry_after_ms 1 and the error class "raftsched.Waiting". The execution is leased again when the wait is over, even if that happens before the report arrives.',
     'raftsched.v1.WaitOutcome.WAIT_OUTCOME_DONE': 'All the children have ended, or the signal has come.',
     'raftsched.v1.WaitOutcome.WAIT_OUTCOME_CHILD_FAILED': 'Only with fail_fast: a child has failed. Others may be unfinished.',
