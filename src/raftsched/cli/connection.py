@@ -192,7 +192,7 @@ def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
                     # The parameters of a search filter, such as --job, reach the command in one dictionary, `where`.
                     (options if name in options else options["where"])[name] = value
         # The API's filters take a parent only by its id.
-        if isinstance(parent := (options.get("where") or {}).get("parent_job_id"), str):
+        if context.params.get("parent_job_id") and isinstance(parent := options["where"]["parent_job_id"], str):
             with connection.client(scope.given_namespace(context)) as client:
                 options["where"]["parent_job_id"] = client.get(parent, linearizable=True).id
         function(connection, **options)
