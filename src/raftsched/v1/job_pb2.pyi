@@ -10,6 +10,19 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class IfWaiting(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    IF_WAITING_UNSPECIFIED: _ClassVar[IfWaiting]
+    IF_WAITING_REPLACE: _ClassVar[IfWaiting]
+    IF_WAITING_KEEP: _ClassVar[IfWaiting]
+
+class IfRunning(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    IF_RUNNING_UNSPECIFIED: _ClassVar[IfRunning]
+    IF_RUNNING_QUEUE: _ClassVar[IfRunning]
+    IF_RUNNING_SKIP: _ClassVar[IfRunning]
+    IF_RUNNING_REPLACE: _ClassVar[IfRunning]
+
 class JitterMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     JITTER_MODE_UNSPECIFIED: _ClassVar[JitterMode]
@@ -111,6 +124,13 @@ class ScheduleMarkKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SCHEDULE_MARK_KIND_CALENDAR_MOVED: _ClassVar[ScheduleMarkKind]
     SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: _ClassVar[ScheduleMarkKind]
     SCHEDULE_MARK_KIND_EXCLUDED: _ClassVar[ScheduleMarkKind]
+IF_WAITING_UNSPECIFIED: IfWaiting
+IF_WAITING_REPLACE: IfWaiting
+IF_WAITING_KEEP: IfWaiting
+IF_RUNNING_UNSPECIFIED: IfRunning
+IF_RUNNING_QUEUE: IfRunning
+IF_RUNNING_SKIP: IfRunning
+IF_RUNNING_REPLACE: IfRunning
 JITTER_MODE_UNSPECIFIED: JitterMode
 JITTER_MODE_AFTER: JitterMode
 JITTER_MODE_AROUND: JitterMode
@@ -179,7 +199,7 @@ SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: ScheduleMarkKind
 SCHEDULE_MARK_KIND_EXCLUDED: ScheduleMarkKind
 
 class Job(_message.Message):
-    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "workflow_name", "step", "cron_words", "wait_reason", "awaits_replay", "earlier_ids", "last_run", "recent_runs", "jitter_mode", "start_delay", "end_delay", "parent", "children")
+    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "workflow_name", "step", "cron_words", "wait_reason", "awaits_replay", "earlier_ids", "last_run", "recent_runs", "jitter_mode", "start_delay", "end_delay", "parent", "children", "key", "if_waiting", "if_running", "max_delay", "sends", "concurrency_rate_per_s")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -239,6 +259,12 @@ class Job(_message.Message):
     END_DELAY_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    IF_WAITING_FIELD_NUMBER: _ClassVar[int]
+    IF_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    MAX_DELAY_FIELD_NUMBER: _ClassVar[int]
+    SENDS_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENCY_RATE_PER_S_FIELD_NUMBER: _ClassVar[int]
     id: int
     namespace: str
     name: str
@@ -291,7 +317,13 @@ class Job(_message.Message):
     end_delay: _duration_pb2.Duration
     parent: Parent
     children: ChildCounts
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., cron_words: _Optional[str] = ..., wait_reason: _Optional[str] = ..., awaits_replay: bool = ..., earlier_ids: _Optional[_Iterable[int]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., parent: _Optional[_Union[Parent, _Mapping]] = ..., children: _Optional[_Union[ChildCounts, _Mapping]] = ...) -> None: ...
+    key: str
+    if_waiting: IfWaiting
+    if_running: IfRunning
+    max_delay: _duration_pb2.Duration
+    sends: int
+    concurrency_rate_per_s: float
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., cron_words: _Optional[str] = ..., wait_reason: _Optional[str] = ..., awaits_replay: bool = ..., earlier_ids: _Optional[_Iterable[int]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., parent: _Optional[_Union[Parent, _Mapping]] = ..., children: _Optional[_Union[ChildCounts, _Mapping]] = ..., key: _Optional[str] = ..., if_waiting: _Optional[_Union[IfWaiting, str]] = ..., if_running: _Optional[_Union[IfRunning, str]] = ..., max_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., sends: _Optional[int] = ..., concurrency_rate_per_s: _Optional[float] = ...) -> None: ...
 
 class Parent(_message.Message):
     __slots__ = ("job_id", "execution_id")
@@ -422,14 +454,16 @@ class CreateJobRequest(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class CreateJobResponse(_message.Message):
-    __slots__ = ("job", "existed", "index")
+    __slots__ = ("job", "existed", "index", "merged")
     JOB_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    MERGED_FIELD_NUMBER: _ClassVar[int]
     job: Job
     existed: bool
     index: int
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
+    merged: bool
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., existed: bool = ..., index: _Optional[int] = ..., merged: bool = ...) -> None: ...
 
 class BatchCreateJobsRequest(_message.Message):
     __slots__ = ("jobs", "request_id")
@@ -440,14 +474,16 @@ class BatchCreateJobsRequest(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class BatchCreateJobsResponse(_message.Message):
-    __slots__ = ("job_ids", "existed", "index")
+    __slots__ = ("job_ids", "existed", "index", "merged")
     JOB_IDS_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    MERGED_FIELD_NUMBER: _ClassVar[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
     existed: bool
     index: int
-    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
+    merged: _containers.RepeatedScalarFieldContainer[bool]
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., existed: bool = ..., index: _Optional[int] = ..., merged: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class BulkCreateJobsRequest(_message.Message):
     __slots__ = ("requests",)
@@ -595,6 +631,26 @@ class CancelJobResponse(_message.Message):
     job: Job
     index: int
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class CancelJobsByKeyRequest(_message.Message):
+    __slots__ = ("namespace", "handler", "key", "request_id")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    handler: str
+    key: str
+    request_id: str
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class CancelJobsByKeyResponse(_message.Message):
+    __slots__ = ("job_ids", "index")
+    JOB_IDS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    job_ids: _containers.RepeatedScalarFieldContainer[int]
+    index: int
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class UpdateJobRequest(_message.Message):
     __slots__ = ("job", "update_mask", "etag", "request_id", "job_name")

@@ -69,6 +69,11 @@ class JobServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_job__pb2.CancelJobRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_job__pb2.CancelJobResponse.FromString,
                 _registered_method=True)
+        self.CancelJobsByKey = channel.unary_unary(
+                '/raftsched.v1.JobService/CancelJobsByKey',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyResponse.FromString,
+                _registered_method=True)
         self.UpdateJob = channel.unary_unary(
                 '/raftsched.v1.JobService/UpdateJob',
                 request_serializer=raftsched_dot_v1_dot_job__pb2.UpdateJobRequest.SerializeToString,
@@ -157,6 +162,13 @@ class JobServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CancelJobsByKey(self, request, context):
+        """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def UpdateJob(self, request, context):
         """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
         """
@@ -240,6 +252,11 @@ def add_JobServiceServicer_to_server(servicer, server):
                     servicer.CancelJob,
                     request_deserializer=raftsched_dot_v1_dot_job__pb2.CancelJobRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_job__pb2.CancelJobResponse.SerializeToString,
+            ),
+            'CancelJobsByKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelJobsByKey,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyResponse.SerializeToString,
             ),
             'UpdateJob': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdateJob,
@@ -444,6 +461,33 @@ class JobService(object):
             '/raftsched.v1.JobService/CancelJob',
             raftsched_dot_v1_dot_job__pb2.CancelJobRequest.SerializeToString,
             raftsched_dot_v1_dot_job__pb2.CancelJobResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelJobsByKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.JobService/CancelJobsByKey',
+            raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.CancelJobsByKeyResponse.FromString,
             options,
             channel_credentials,
             insecure,

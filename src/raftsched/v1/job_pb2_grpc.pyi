@@ -52,6 +52,8 @@ class JobServiceStub:
     """Lists the jobs that match a filter. A page may be short; see SearchProgress."""
     CancelJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]
     """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
+    CancelJobsByKey: _grpc.UnaryUnaryMultiCallable[_job_pb2.CancelJobsByKeyRequest, _job_pb2.CancelJobsByKeyResponse]
+    """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
     UpdateJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]
@@ -95,6 +97,8 @@ class JobServiceAsyncStub(JobServiceStub):
     """Lists the jobs that match a filter. A page may be short; see SearchProgress."""
     CancelJob: _aio.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]  # type: ignore[assignment]
     """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
+    CancelJobsByKey: _aio.UnaryUnaryMultiCallable[_job_pb2.CancelJobsByKeyRequest, _job_pb2.CancelJobsByKeyResponse]  # type: ignore[assignment]
+    """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
     UpdateJob: _aio.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]  # type: ignore[assignment]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _aio.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]  # type: ignore[assignment]
@@ -171,6 +175,14 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.CancelJobResponse, _abc.Awaitable[_job_pb2.CancelJobResponse]]:
         """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
+
+    @_abc_1.abstractmethod
+    def CancelJobsByKey(
+        self,
+        request: _job_pb2.CancelJobsByKeyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_job_pb2.CancelJobsByKeyResponse, _abc.Awaitable[_job_pb2.CancelJobsByKeyResponse]]:
+        """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
 
     @_abc_1.abstractmethod
     def UpdateJob(
