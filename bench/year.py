@@ -11,6 +11,7 @@ import asyncio
 import gc
 import json
 import os
+import pprint
 import sys
 import tempfile
 import time
@@ -26,7 +27,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.store.environment import TABLE_NAMES
 
 BOUND_PERCENT = 10.0
-JUDGED = ("store_bytes", "memory_bytes", "cpu_us_per_execution")
+JUDGED = ("store_bytes", "memory_bytes", "relative_cpu")
 # A month is as long as the default retention, so the second month is the first that removes as much as it adds.
 MONTH_HOURS = 30 * 24
 # By default, the audit trail, the change feed and the resolved alerts take a year or more to fill under this load.
@@ -41,16 +42,28 @@ async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_
     company, measured = Company(directory, retention), []
     try:
         for month in range(months):
-            began_s, before = time.process_time(), company.ended
+            began_s, before, calibration_s = time.process_time(), company.ended, 0.0
             for hour in range(month * MONTH_HOURS, (month + 1) * MONTH_HOURS):
                 await (company.stop() if hour in OUTAGE_HOURS else company.run_hour(START_MS + hour * HOUR_MS))
-            cpu_s, executions = time.process_time() - began_s, company.ended - before
-            costs = {"executions": executions, "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1)}
+                calibration_s += _calibrate()
+            cpu_s, executions = time.process_time() - began_s - calibration_s, company.ended - before
+            costs = {
+                "executions": executions,
+                "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1),
+                "relative_cpu": round((cpu_s / executions) / (calibration_s / MONTH_HOURS), 4),
+            }
             measured.append({"month": month + 1, **costs, **_sizes(company, directory)})
             print(*(f"{name} {measured[-1][name]:,}" for name in ("month", *JUDGED)), sep=", ", file=sys.stderr)
     finally:
         await company.stop()
     return measured
+
+
+def _calibrate() -> float:
+    """Returns the CPU time of a fixed piece of work, which changes only with the speed of a shared machine."""
+    began_s = time.thread_time()
+    pprint.pformat({f"job-{number}": [number] * 3 for number in range(60)})
+    return time.thread_time() - began_s
 
 
 def _sizes(company: Company, directory: Path) -> Month:
