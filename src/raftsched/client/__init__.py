@@ -135,6 +135,7 @@ from raftsched.client.input_warnings import InputWarning
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended
+from raftsched.client.policies import IfRunning, IfWaiting
 from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
@@ -301,6 +302,8 @@ __all__ = [
     "HealthProblemKind",
     "IdempotencyConflict",
     "Identity",
+    "IfRunning",
+    "IfWaiting",
     "InputWarning",
     "InvalidField",
     "JitterMode",

@@ -1,9 +1,9 @@
-"""A job's policies: retries, overlap, catch-up, jitter, dependency rules and retention."""
+"""A job's policies: retries, overlap, job keys, catch-up, jitter, dependency rules and retention."""
 
 from contextlib import suppress
 from datetime import timedelta
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal, Self
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.input_warnings import warn_about_retry_zeros
@@ -42,6 +42,42 @@ class OverlapPolicy(StrEnum):
     ALLOW = "ALLOW"
     QUEUE = "QUEUE"
     REPLACE = "REPLACE"
+
+
+class _AnyCase(StrEnum):
+    @classmethod
+    def _missing_(cls, value: object) -> Self | None:
+        return cls.__members__.get(str(value).upper())
+
+
+class IfWaiting(_AnyCase):
+    """What a send does if a job with its job key waits. The send is merged into that job in both cases.
+
+    * REPLACE: the job keeps its id, and gets the new payload, time, labels and settings.
+    * KEEP: the job stays as it is.
+    """
+
+    UNSPECIFIED = "UNSPECIFIED"
+    REPLACE = "REPLACE"
+    KEEP = "KEEP"
+
+
+class IfRunning(_AnyCase):
+    """What a send does if a job with its job key has begun. That includes a job between two attempts.
+
+    * QUEUE: the new job waits until that job has ended.
+    * SKIP: no job is created. Unless another job waits, the send is merged into the job that has begun.
+    * REPLACE: the job that has begun is cancelled.
+    """
+
+    UNSPECIFIED = "UNSPECIFIED"
+    QUEUE = "QUEUE"
+    SKIP = "SKIP"
+    REPLACE = "REPLACE"
+
+
+IfWaitingChoice = IfWaiting | Literal["replace", "keep"]
+IfRunningChoice = IfRunning | Literal["queue", "skip", "replace"]
 
 
 class CatchUpPolicy(StrEnum):

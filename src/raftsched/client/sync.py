@@ -179,6 +179,7 @@ class SyncClient:
     get_by_name = _blocking(Client.get_by_name)
     list = _iterating(Client.list)
     cancel = _blocking(Client.cancel)
+    cancel_by_key = _blocking(Client.cancel_by_key)
     pause = _blocking(Client.pause)
     resume = _blocking(Client.resume)
     trigger = _blocking(Client.trigger)

@@ -13,6 +13,7 @@ from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import Backoff as Backoff
 from raftsched.client.policies import CatchUpPolicy as CatchUpPolicy
 from raftsched.client.policies import DependencyRule as DependencyRule
+from raftsched.client.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
 from raftsched.client.policies import JitterMode as JitterMode
 from raftsched.client.policies import OverlapPolicy as OverlapPolicy
 from raftsched.client.policies import Retention as Retention
@@ -159,6 +160,16 @@ class JobSpec:
         catch_up_interval: The pause between two missed occurrences under ALL, shorter than `every`. Default: none.
         start_deadline: An occurrence is skipped if no worker has leased it this long after its time. Default: none.
 
+    One job for a key; see docs/job-keys.md:
+        key: The job key, up to 200 characters. Among a handler's jobs with this key in the namespace, at most one has
+            begun and at most one waits. Only for one-off jobs without a name or upstreams. Default: none.
+        if_waiting: A waiting job gets the new payload, time and settings ("replace", the default), or stays as it is
+            ("keep").
+        if_running: If a job has begun, the new job waits for its end ("queue", the default), is not created ("skip"),
+            or cancels it ("replace").
+        max_delay: A waiting job is due at most this long after its creation, however often its time is replaced.
+            Default: no limit.
+
     Failures:
         retry: See RetryPolicy. Default: three attempts, 1 s and 2 s apart.
         run_timeout: An attempt fails if it is still running this long after it was leased. Default: none.
@@ -219,6 +230,10 @@ class JobSpec:
     start_deadline: timedelta | float | None = None
     retention: Retention | None = None
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
+    key: str | None = None
+    if_waiting: IfWaitingChoice = IfWaiting.UNSPECIFIED
+    if_running: IfRunningChoice = IfRunning.UNSPECIFIED
+    max_delay: timedelta | float | None = None
 
 
 @frozen(kw_only=True)
@@ -353,6 +368,11 @@ class Job:
     parent: Parent | None = field(default=None, compare=False)
     # The children of the newest execution, if it has any. Only `get` and `get_by_name` set it.
     children: ChildCounts | None = field(default=None, compare=False)
+    # The job key, and the number of creates that the job stands for. None and 0 for a job without a key.
+    key: str | None = None
+    sends: int = field(default=0, compare=False)
+    # True if `create` made no job, because this job has the same key and does the work.
+    merged: bool = field(default=False, compare=False)
 
 
 @frozen(kw_only=True)

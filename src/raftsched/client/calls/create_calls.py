@@ -14,6 +14,7 @@ from raftsched.client.errors import RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
+from raftsched.client.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.transport import blocking
 from raftsched.client.transport.busy_loop import second_try
@@ -80,6 +81,10 @@ class CreateCalls(ClientPart):
         start_deadline: timedelta | float | None = None,
         retention: Retention | None = None,
         jitter_mode: JitterMode = JitterMode.UNSPECIFIED,
+        key: str | None = None,
+        if_waiting: IfWaitingChoice = IfWaiting.UNSPECIFIED,
+        if_running: IfRunningChoice = IfRunning.UNSPECIFIED,
+        max_delay: timedelta | float | None = None,
         request_id: str | None = None,
     ) -> Job:
         """Registers one job. When this returns, the job is on the disks of a quorum.
@@ -89,6 +94,8 @@ class CreateCalls(ClientPart):
 
         `request_id` makes the call safe to repeat. The same id with the same arguments returns the same job, with
         `existed` set. With other arguments it raises IdempotencyConflict. By default each call registers a new job.
+
+        With a `key`, the call may return an earlier job with that key instead, with `merged` set.
 
         Raises InvalidField, NameTaken, and DisksNearlyFull while the nodes lack the disk space for new jobs.
         """
@@ -103,13 +110,14 @@ class CreateCalls(ClientPart):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
         response = await create_on_any_release(self, self._create, request)
-        return convert.job_value(response.job, existed=response.existed)
+        return convert.job_value(response.job, existed=response.existed, merged=response.merged)
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Registers many jobs, and returns their ids in the same order.
 
         The jobs are sent in batches of up to 10,000, and each batch is atomic. The next batch is read from `specs`
-        while the cluster stores the previous one.
+        while the cluster stores the previous one. A spec that is merged by its `key` gets the id of the job that does
+        its work.
 
         If a batch is rejected, the index in the error's `field` refers to the whole of `specs`, and its `created_ids`
         holds the jobs of the earlier batches. Repeat the call with the same specs and `request_id` to register only the

@@ -44,6 +44,24 @@ class JobCalls(ClientPart):
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
         return convert.job_value(response.job)
 
+    async def cancel_by_key(
+        self, handler: str, key: str, *, namespace: str = "", request_id: str | None = None
+    ) -> tuple[int, ...]:
+        """Cancels the waiting and the running job of a job key, and returns their ids: none, one or two.
+
+        A running handler is asked to stop, and the call does not wait for that. A repeat with the same `request_id`
+        returns the same ids, and spares newer jobs of the key.
+        """
+        request = build(
+            job_pb2.CancelJobsByKeyRequest,
+            namespace=namespace or self.namespace,
+            handler=handler,
+            key=key,
+            request_id=convert.request_id(request_id),
+        )
+        response = await self._mutate(lambda stubs: stubs.jobs.CancelJobsByKey, request)
+        return tuple(response.job_ids)
+
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
         """Stops the job from firing until it is resumed. Executions in progress continue.
 

@@ -26,7 +26,7 @@ _MAX_CACHED_PARTS = 50_000
 
 # These settings often differ from job to job, so they are set individually instead of being part of the cache key.
 _PER_JOB_SETTINGS = ("tenant", "concurrency_key")
-_NO_SETTINGS = ("name", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
+_NO_SETTINGS = ("name", "key", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
 _setting_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _NO_SETTINGS))
 _schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in ("run_at", "delay")))
 
@@ -81,7 +81,7 @@ class Batcher:
             assign(job, "tenant", spec.tenant)
         if spec.concurrency_key:
             assign(job, "concurrency_key", spec.concurrency_key)
-        convert.set_payload_name_and_labels(job, spec)
+        convert.set_per_job_fields(job, spec)
 
 
 def _set_common_settings(job: job_pb2.Job, spec: JobSpec, namespace: str) -> None:

@@ -27,6 +27,7 @@ from raftsched.client.messages.fields import (
     within,
 )
 from raftsched.client.messages.plain_settings import plain_settings, set_plain_settings
+from raftsched.client.policies import IfRunning, IfWaiting
 from raftsched.client.progress import Progress, progress_value
 from raftsched.client.runs import run_value
 from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
@@ -43,14 +44,14 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
     `namespace` is used if the spec has none. With `needs_schedule`, a spec without a schedule runs once, now.
     """
     job = job_pb2.Job()
-    set_payload_name_and_labels(job, spec)
+    set_per_job_fields(job, spec)
     set_settings(job, spec, namespace)
     set_schedule(job, spec, is_needed=needs_schedule)
     return job
 
 
-def set_payload_name_and_labels(job: job_pb2.Job, spec: values.JobSpec) -> None:
-    """Sets the payload, name and labels. Raises InvalidField."""
+def set_per_job_fields(job: job_pb2.Job, spec: values.JobSpec) -> None:
+    """Sets the payload, name, job key and labels. Raises InvalidField."""
     if spec.payload is not None:
         job.payload, content_type = encode_payload(spec.payload)
         if not spec.content_type:
@@ -59,18 +60,28 @@ def set_payload_name_and_labels(job: job_pb2.Job, spec: values.JobSpec) -> None:
         if not spec.name:
             raise InvalidField("must not be empty; leave it out for a job without a name", field="name")
         assign(job, "name", spec.name)
+    if spec.key is not None:
+        if spec.key == "":
+            raise InvalidField("must not be empty; leave it out for a job without a key", field="key")
+        assign(job, "key", spec.key)
     if spec.labels:
         set_labels(job, spec.labels)
 
 
 def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None:
-    """Sets every field except the schedule, payload, name and labels. Raises InvalidField."""
+    """Sets every field except the schedule, payload, name, job key and labels. Raises InvalidField."""
     assign(job, "namespace", spec.namespace or namespace)
     if spec.handler:
         assign(job, "handler", spec.handler)
     if spec.content_type:
         assign(job, "content_type", spec.content_type)
     set_plain_settings(job, spec)
+    if spec.if_waiting is not IfWaiting.UNSPECIFIED:
+        assign(job, "if_waiting", f"IF_WAITING_{member_name(IfWaiting, spec.if_waiting, 'if_waiting')}")
+    if spec.if_running is not IfRunning.UNSPECIFIED:
+        assign(job, "if_running", f"IF_RUNNING_{member_name(IfRunning, spec.if_running, 'if_running')}")
+    if spec.max_delay is not None:
+        set_duration(job.max_delay, spec.max_delay, "max_delay")
     if spec.retry is not None:
         require(spec.retry, values.RetryPolicy, "retry")
         with within("retry"):
@@ -90,7 +101,7 @@ def request_id(given: str | None) -> str:
     return uuid.uuid4().hex if given is None else given
 
 
-def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
+def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) -> values.Job:
     schedule = job.WhichOneof("schedule")
     return values.Job(
         id=job.id,
@@ -121,6 +132,9 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         last_execution_id=job.last_execution_id or None,
         cancel_time=optional_time(job, "cancel_time"),
         existed=existed,
+        merged=merged,
+        key=job.key or None,
+        sends=job.sends,
         **plain_settings(job),
         etag=job.etag,
         depends_on=tuple(job.dependencies.job_ids),

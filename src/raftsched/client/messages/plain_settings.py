@@ -18,8 +18,8 @@ from raftsched.v1 import job_pb2
 
 _WIRE_FIELDS = job_pb2.Job.DESCRIPTOR.fields_by_name
 # These are converted elsewhere: they are required, or their default depends on the client or the payload, or they
-# belong to the schedule.
-_BY_HAND = ("handler", "namespace", "content_type", "delay")
+# belong to the schedule or the job key.
+_BY_HAND = ("handler", "namespace", "content_type", "delay", "if_waiting", "if_running", "max_delay")
 _FIELDS = [field for field in dataclasses.fields(JobSpec) if field.name in _WIRE_FIELDS and field.name not in _BY_HAND]
 
 SCALARS = tuple(field.name for field in _FIELDS if field.type in (int, float, bool, str))
