@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
-from raftsched.client.calls.create_together import Creation, create_together
+from raftsched.client.calls.create_together import Creation, ScopedKey, create_together, scoped_key
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attach_rules
@@ -27,6 +27,11 @@ def unregistered_job(job: bytes) -> Job:
     # In a stored job this field has a task's rules for repeats; see messages/task_payloads.py.
     message.ClearField("wait_reason")
     return convert.job_value(message)
+
+
+def stored_key(job: bytes) -> ScopedKey | None:
+    """Returns the job key in the result of `job_bytes`. Bytes that are not a job have none."""
+    return scoped_key(_creation("", job).request.job)
 
 
 def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:

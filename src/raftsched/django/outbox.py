@@ -1,6 +1,6 @@
 """Implements the transactional outbox with Django's ORM. See docs/outbox.md."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from django.db import Error, connections
 from django.db.models import BigIntegerField, Count, Min, Q, QuerySet, Value
@@ -40,6 +40,12 @@ def use_autocommit(database: str | None = None) -> None:
         connection.set_autocommit(True)
 
 
+def _claimed(query: QuerySet[OutboxRow]) -> list[Claimed]:
+    rows = (Claimed(*found) for found in query.values_list(*Claimed._fields))
+    # Some drivers return a memoryview.
+    return [row._replace(job=bytes(row.job)) for row in rows]
+
+
 class _Rows:
     """Implements the Table protocol of `outbox/table.py`. Each statement runs in autocommit mode."""
 
@@ -56,10 +62,13 @@ class _Rows:
         due = all_rows(self._database).filter(id__in=ids, due_ms__lte=now_ms)
         first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
         due.update(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
-        claimed = all_rows(self._database).filter(id__in=ids, claim=claim_id).order_by("id")
-        rows = (Claimed(*found) for found in claimed.values_list(*Claimed._fields))
-        # Some drivers return a memoryview.
-        return [row._replace(job=bytes(row.job)) for row in rows]
+        return _claimed(all_rows(self._database).filter(id__in=ids, claim=claim_id).order_by("id"))
+
+    def claimed_between(
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+    ) -> Sequence[Claimed]:
+        rows = all_rows(self._database).filter(id__gt=after_id, id__lt=before_id, handler__in=handlers)
+        return _claimed(rows.filter(due_ms__isnull=False, first_claimed_ms__isnull=False).order_by("id")[:limit])
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         self._among(rows).delete()

@@ -10,10 +10,16 @@ that the cluster rejects: it stays until an operator retries or discards it.
 
 A row that the relay's token does not allow keeps waiting, because the token may change and other relays may have
 another. Its error is stored, which puts it behind all other rows.
+
+Rows with the same job key must arrive in the order of their ids, or older arguments would replace newer ones. So a
+relay first sends the earlier rows of its keys, even if another relay has claimed them, and it sends no row while an
+earlier row of that key keeps waiting.
 """
 
 import asyncio
 import contextlib
+import heapq
+import itertools
 import logging
 import threading
 import uuid
@@ -21,6 +27,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
+from raftsched.client.calls.create_together import ScopedKey, key_waves
 from raftsched.client.errors import (
     CannotCallHere,
     ClientClosed,
@@ -36,7 +43,7 @@ from raftsched.client.errors import (
     Unavailable,
 )
 from raftsched.client.messages.fields import as_span
-from raftsched.client.stored_jobs import create_each
+from raftsched.client.stored_jobs import create_each, stored_key
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
 from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
@@ -235,12 +242,42 @@ class Relay:
         return rows
 
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
-        """Registers the jobs of claimed rows, and deletes each row, sets it aside or leaves it waiting.
+        """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""
+        rows = heapq.merge(self._earlier_rows(claimed), claimed, key=lambda row: row.id)
+        blocked: dict[ScopedKey | None, RaftschedError] = {}
+        registered, error = 0, None
+        while some := [*itertools.islice(rows, ROUND_ROWS)]:
+            for wave in key_waves(some, lambda row: stored_key(row.job)):
+                done = self._send_wave(wave, blocked)
+                registered, error = registered + done.registered, done.error or error
+        return _Round(registered, error)
+
+    def _earlier_rows(self, claimed: Sequence[Claimed]) -> Iterator[Claimed]:
+        """Yields the other waiting rows that precede a claimed row with the same job key, by id.
+
+        Rows are first claimed in the order of their ids. An earlier row that was never claimed has therefore become due
+        after the claimed rows, and does not count.
+        """
+        last_ids = {key: row.id for row in claimed if (key := stored_key(row.job))}
+        if not last_ids:
+            return
+        own_ids, handlers, after_id = {row.id for row in claimed}, {handler for _, handler, _ in last_ids}, 0
+        while page := self._table.claimed_between(after_id, max(last_ids.values()), handlers, ROUND_ROWS):
+            for row in page:
+                if row.id not in own_ids and (key := stored_key(row.job)) and row.id < last_ids.get(key, 0):
+                    yield row
+            after_id = page[-1].id
+
+    def _send_wave(self, wave: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
+        """Registers the jobs of rows that share no job key, and deletes each row, sets it aside or leaves it waiting.
+
+        A row that keeps waiting adds its key and error to `blocked`. Later rows of that key get the error too.
 
         If a row fails because of an outage, the other rows are still processed, and the error is raised afterwards.
         """
-        jobs = self._jobs_to_register(claimed)
-        failed = self._register(jobs)
+        jobs = self._jobs_to_register(wave)
+        failed = {row: blocked[key] for row, job in jobs if blocked and (key := stored_key(job)) in blocked}
+        failed |= self._register([(row, job) for row, job in jobs if row not in failed])
         if registered := [row for row, _ in jobs if row not in failed]:
             self._table.delete(registered)
         outage, waiting_error = None, None
@@ -251,6 +288,8 @@ class Relay:
             elif error.reason in _RETRIED_REASONS:
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
+                if key := stored_key(row.job):
+                    blocked[key] = error
             else:
                 self._set_aside(row, _error_text(error))
         for text, rows in waiting.items():

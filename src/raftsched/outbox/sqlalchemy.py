@@ -6,7 +6,7 @@ See docs/outbox.md.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -173,6 +173,14 @@ class _Rows:
         self._write(claim.where(row.id.in_(ids), row.due_ms <= now_ms))
         claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == claim_id)
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
+
+    def claimed_between(
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+    ) -> Sequence[Claimed]:
+        row = self._columns
+        rows = sql.select(*(row[name] for name in Claimed._fields)).where(row.id > after_id, row.id < before_id)
+        rows = rows.where(row.handler.in_(handlers), row.due_ms.is_not(None), row.first_claimed_ms.is_not(None))
+        return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(limit))]
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         self._write(self._table.delete().where(self._is_among(rows)))

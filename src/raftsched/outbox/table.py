@@ -18,7 +18,7 @@ share a table, so the columns and the format of `job` never change their meaning
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
@@ -87,7 +87,12 @@ class Table(Protocol):
         """
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
-        """Claims those of the rows that are still due, and returns them. The claim is committed on return."""
+        """Claims those of the rows that are still due, and returns them by id. The claim is committed on return."""
+
+    def claimed_between(
+        self, after_id: int, before_id: int, handlers: Collection[str], limit: int
+    ) -> Sequence[Claimed]:
+        """Returns the handlers' first `limit` waiting rows between the ids that any relay has ever claimed, by id."""
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         """Deletes the rows.

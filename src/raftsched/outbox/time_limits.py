@@ -2,6 +2,9 @@
 
 The cluster counts these limits from the moment at which it registers a job. Without the deduction, a job would run late
 by the length of an outage, and even after its deadline. The row itself keeps the job as the application wrote it.
+
+A job with a job key is exempt. Other sends change its stored job, so the cluster can recognize a repeat only if the
+request is identical. Its full delay also lets the rows that an outage has left merge into one run.
 """
 
 from google.protobuf.duration_pb2 import Duration
@@ -19,11 +22,13 @@ _DEDUCTED_FIELDS = frozenset(
 
 
 def has_time_limits(serialized: bytes) -> bool:
-    """Whether the meaning of the job depends on when the cluster registers it."""
+    """Whether the job has times from which its wait is deducted."""
     try:
         job = job_pb2.Job.FromString(serialized)
     except DecodeError:
         # The attempt to register these bytes reports the error.
+        return False
+    if job.key:
         return False
     if job.HasField("run_at"):
         return job.HasField("start_deadline")

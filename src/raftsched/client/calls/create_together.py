@@ -1,9 +1,11 @@
 """Creates jobs that have separate request ids in few bulk calls, each job with an outcome of its own."""
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from functools import partial
-from typing import Any
+from itertools import chain
+from typing import Any, TypeVar
 
 from raftsched.client import tracing
 from raftsched.client.calls.coalescing import BULK_BYTES, BULK_REQUESTS
@@ -16,6 +18,10 @@ from raftsched.client.transport.network import was_never_sent
 from raftsched.client.transport.stubs import Stubs
 from raftsched.v1 import job_pb2
 
+T = TypeVar("T")
+# A job key with its scope: the namespace, the handler and the key.
+ScopedKey = tuple[str, str, str]
+
 
 class Creation:
     """A request, and what is known about its outcome.
@@ -24,16 +30,20 @@ class Creation:
     node has seen the request. The outcome is final unless that error is retryable.
     """
 
-    __slots__ = ("error", "job_id", "request")
+    __slots__ = ("error", "job_id", "merged", "request")
 
     def __init__(self, request: job_pb2.CreateJobRequest) -> None:
         self.request = request
         self.job_id: int | None = None
+        self.merged = False
         self.error: RaftschedError | None = None
 
     @property
     def is_final(self) -> bool:
         return self.job_id is not None or (self.error is not None and not self.error.retryable)
+
+    def succeed(self, response: job_pb2.CreateJobResponse) -> None:
+        self.job_id, self.merged = response.job.id, response.merged
 
     def fail(self, error: RaftschedError) -> None:
         if error.retryable:
@@ -43,11 +53,12 @@ class Creation:
 
 
 async def create_together(client: ClientPart, creations: Sequence[Creation]) -> None:
-    """Sends the requests in order, and sets their outcomes. A refused request does not affect the others.
+    """Sends the requests, those of one job key in order, and sets their outcomes. A refusal affects no other request.
 
     If the cluster is unavailable for the client's timeout, that error is raised, and later requests are not tried.
     """
-    for together in _bulks(creations):
+    waves = key_waves(creations, lambda one: scoped_key(one.request.job))
+    for together in chain.from_iterable(map(_bulks, waves)):
         if len(together) > 1:
             request = job_pb2.BulkCreateJobsRequest(requests=[one.request for one in together])
             try:
@@ -68,12 +79,31 @@ async def create_together(client: ClientPart, creations: Sequence[Creation]) -> 
                 await _create_alone(client, one)
 
 
+def scoped_key(job: job_pb2.Job) -> ScopedKey | None:
+    return (job.namespace or "default", job.handler, job.key) if job.key else None
+
+
+def key_waves(sends: Iterable[T], key_of: Callable[[T], ScopedKey | None]) -> Iterable[list[T]]:
+    """Groups sends so that the nth send of each job key is in the nth group. Sends without a key are in the first.
+
+    Two sends of a key must not share a bulk call. If only the older one needed a retry, it would replace the newer one.
+    """
+    waves: dict[int, list[T]] = {}
+    seen: Counter[ScopedKey | None] = Counter()
+    for send in sends:
+        key = key_of(send)
+        waves.setdefault(seen[key], []).append(send)
+        if key is not None:
+            seen[key] += 1
+    return waves.values()
+
+
 async def _create_alone(client: ClientPart, creation: Creation) -> None:
     """Sends one request, and sets its outcome. Raises only if the cluster is unavailable."""
     if creation.is_final:
         creation.error = None
     try:
-        creation.job_id = (await create_on_any_release(client, client._create, creation.request)).job.id
+        creation.succeed(await create_on_any_release(client, client._create, creation.request))
     except RaftschedError as error:
         creation.fail(error)
         if error.retryable:
@@ -111,7 +141,7 @@ async def _attempt(client: ClientPart, stubs: Stubs, together: list[Creation], _
     again: RaftschedError | None = None
     for one, outcome in zip(left, response.outcomes, strict=True):
         if outcome.HasField("created"):
-            one.job_id = outcome.created.job.id
+            one.succeed(outcome.created)
             client._index = max(client._index, outcome.created.index)
         else:
             one.fail(error := from_refusal(outcome.error))

@@ -109,7 +109,8 @@ class TaskApp(Origin):
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
             keep_success_output: Stores the output of successful attempts too; see `handler`.
-            settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered.
+            settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
+                takes a function with the task's parameters, which returns the job key of each send.
         """
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:

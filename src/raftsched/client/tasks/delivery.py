@@ -57,6 +57,7 @@ def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, Raftsche
         creation = creations.get(outgoing)
         if creation is not None and creation.job_id is not None:
             outgoing.job_ids = [creation.job_id]
+            outgoing.merged = {0} if creation.merged else set()
         else:
             # Each send gets a copy, because each error has its own request id.
             own = copy.copy(errors.get(outgoing) or (creation and creation.error) or outage)

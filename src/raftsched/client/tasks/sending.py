@@ -38,6 +38,8 @@ class Outgoing:
         self.specs = tuple(specs)
         self.request_id = request_id
         self.job_ids: Sequence[int] | None = None
+        # The positions of the delivered specs that made no job, because of their job keys.
+        self.merged: set[int] = set()
         self.origin = origin
 
     def deliver(self) -> None:
@@ -50,7 +52,9 @@ class Outgoing:
 
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:
-            return [(await create_on_any_release(client, client._create, self._single_request(client))).job.id]
+            response = await create_on_any_release(client, client._create, self._single_request(client))
+            self.merged = {0} if response.merged else set()
+            return [response.job.id]
         # The batches and their request ids are those of `Client.create_many`, which earlier releases used here.
         ids: list[int] = []
         try:
@@ -74,13 +78,15 @@ class Outgoing:
         call = partial(client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
         send = partial(create_on_any_release, client, call)
         try:
-            return (await send(batch)).job_ids
+            response = await send(batch)
         except IdempotencyConflict as conflict:
             rules = [rules_of(spec.payload) for spec in self.specs[first : first + len(batch.jobs)]]
             first_id = await first_id_of_repeat(partial(stored_job, client), send, batch, rules, conflict)
             if first_id is None:
                 raise
             return range(first_id, first_id + len(batch.jobs))
+        self.merged.update(at for at, is_merged in enumerate(response.merged, first) if is_merged)
+        return response.job_ids
 
     def _single_request(self, client: Client) -> job_pb2.CreateJobRequest:
         """Returns the request for a send of exactly one job."""

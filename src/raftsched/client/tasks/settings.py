@@ -1,11 +1,20 @@
 """The keyword arguments of `Worker.task` and `Task.using`. JobSpec explains each of them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypedDict
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.policies import CatchUpPolicy, DependencyRule, JitterMode, OverlapPolicy, Retention, RetryPolicy
+from raftsched.client.policies import (
+    CatchUpPolicy,
+    DependencyRule,
+    IfRunningChoice,
+    IfWaitingChoice,
+    JitterMode,
+    OverlapPolicy,
+    Retention,
+    RetryPolicy,
+)
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.values import JobHandle
 
@@ -25,7 +34,16 @@ class SharedSettings(TypedDict, total=False):
     retention: Retention | None
 
 
-class TaskSettings(SharedSettings, total=False):
+class KeySettings(TypedDict, total=False):
+    """The job key of a task's sends, and its settings. `key` may be a function with the task's parameters."""
+
+    key: str | Callable[..., str] | None
+    if_waiting: IfWaitingChoice
+    if_running: IfRunningChoice
+    max_delay: timedelta | float | None
+
+
+class TaskSettings(SharedSettings, KeySettings, total=False):
     """The keyword arguments of `Worker.task`: the shared settings, plus the task's schedule."""
 
     cron: str | None
@@ -50,7 +68,7 @@ class TaskSettings(SharedSettings, total=False):
     pause_after_failures: int
 
 
-class SendSettings(SharedSettings, total=False):
+class SendSettings(SharedSettings, KeySettings, total=False):
     """The keyword arguments of `Task.using`: the shared settings, plus when the job runs."""
 
     run_at: datetime | None

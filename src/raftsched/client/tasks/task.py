@@ -12,11 +12,12 @@ from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import ExecutionFinished, InvalidField, JobNotFound, JobRunning
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
+from raftsched.client.messages.fields import require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
-from raftsched.client.tasks.settings import SendSettings, SharedSettings, TaskSettings, require_known
+from raftsched.client.tasks.settings import KeySettings, SendSettings, TaskSettings, require_known
 from raftsched.client.values import Job, JobSpec, JobState
 
 P = ParamSpec("P")
@@ -37,7 +38,7 @@ class Task(Generic[P, R_co]):
         self.name = body.name
         self._origin = origin
         self._body = body
-        self._settings = {name: value for name, value in settings.items() if name in SharedSettings.__optional_keys__}
+        self._settings = {name: value for name, value in settings.items() if name in SendSettings.__optional_keys__}
         # The names of the settings that `using` has given; see RepeatRules.
         self._own_settings: tuple[str, ...] = ()
         self._request_id: str | None = None
@@ -71,6 +72,11 @@ class Task(Generic[P, R_co]):
         known_tasks[self.name] = self._body
         namespace = self._origin.namespace
         settings = _with_upstream_ids(self._settings)
+        if callable(derive := settings.get("key")):
+            bound = self._body.signature.bind(*args, **kwargs)
+            bound.apply_defaults()
+            settings = settings | {"key": derive(*bound.args, **bound.kwargs)}
+            require(settings["key"], str, "key")
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)
 
@@ -92,7 +98,8 @@ class Task(Generic[P, R_co]):
             job_name: A name that is unique among the namespace's unfinished jobs.
             sender: Overrides the application's sender.
             settings: See JobSpec. Labels are merged with the task's own labels. `depends_on` also takes handles, and
-                raises NotSentYet for a handle whose job is still deferred.
+                raises NotSentYet for a handle whose job is still deferred. `key` also takes a function with the task's
+                parameters. `key=None` drops the task's job key together with the key's settings.
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
@@ -101,7 +108,10 @@ class Task(Generic[P, R_co]):
             given["depends_on"] = tuple(given["depends_on"])
         other = copy.copy(self)
         other._settings = self._settings | given
-        convert.job_message(JobSpec(self.name, **_with_upstream_ids(other._settings)), "")
+        if given.get("key", "") is None:
+            for name in KeySettings.__optional_keys__ - given.keys():
+                other._settings.pop(name, None)
+        convert.job_message(JobSpec(self.name, **_without_key_function(_with_upstream_ids(other._settings))), "")
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())
@@ -111,6 +121,20 @@ class Task(Generic[P, R_co]):
         if sender is not None:
             other._sender = sender
         return other
+
+    def cancel(self, *, key: str) -> tuple[int, ...]:
+        """Cancels this task's waiting and running job with the job key, like `Client.cancel_by_key`.
+
+        It acts at once, so it does not reach a send that waits for a commit or in an outbox.
+        """
+        return self._origin._call(functools.partial(self._cancel, key))
+
+    async def acancel(self, *, key: str) -> tuple[int, ...]:
+        """The awaitable form of `cancel`."""
+        return await self._origin._acall(functools.partial(self._cancel, key))
+
+    async def _cancel(self, key: str, client: Client) -> tuple[int, ...]:
+        return await client.cancel_by_key(self.name, key, namespace=self._origin.namespace, request_id=self._request_id)
 
     def check(self) -> None:
         """Raises InvalidField if an annotation cannot be serialized as JSON.
@@ -125,7 +149,7 @@ class Task(Generic[P, R_co]):
         It makes no call. The handle's `result` raises JobNotFound if the job does not belong to this task.
         """
         outgoing = Outgoing((), "", self._origin)
-        outgoing.job_ids = [job_id]
+        outgoing.job_ids, outgoing.merged = [job_id], {0}
         return Sent(self, outgoing, 0)
 
     def arguments(self, payload: bytes) -> dict[str, Any]:
@@ -187,6 +211,16 @@ class Sent(Generic[R_co]):
         if self._outgoing.job_ids is None:
             raise NotSentYet
         return self._outgoing.job_ids[self._index]
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the send made this job, and was not merged into it by a job key. Raises NotSentYet like `job_id`.
+
+        A send that repeats a request id gets the same value as the first. It is False for a handle from `Task.sent`.
+        """
+        if self._outgoing.job_ids is None:
+            raise NotSentYet
+        return self._index not in self._outgoing.merged
 
     def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Waits through all retries for the function's return value. `timeout` is in seconds, and None means no limit.
@@ -292,6 +326,11 @@ def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:
     return settings | {"depends_on": upstream_keys(settings["depends_on"] or ())}
 
 
+def _without_key_function(settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns the settings that can be checked before a call's arguments are known."""
+    return {**settings, "key": None} if callable(settings.get("key")) else settings
+
+
 def send_calls(
     origin: Origin, calls: Iterable[TaskCall[R]], request_id: str | None, sender: Sender | None
 ) -> list[Sent[R]]:
@@ -328,12 +367,14 @@ def _outgoing(
 
 def _schedule(body: Body, settings: Mapping[str, Any]) -> JobSpec | None:
     """Checks all settings of a task, and returns its recurring job if it has one. Raises InvalidField."""
-    spec = JobSpec(body.name, name=body.name, payload=b"{}", content_type=_JSON, **settings)
+    spec = JobSpec(body.name, name=body.name, payload=b"{}", content_type=_JSON, **_without_key_function(settings))
     convert.job_message(spec, "")
     if spec.cron is None and spec.every is None:
-        if unused := settings.keys() - SharedSettings.__optional_keys__ - {"cron", "every"}:
+        if unused := settings.keys() - SendSettings.__optional_keys__ - {"cron", "every"}:
             raise InvalidField("applies only to a task with cron or every", field=min(unused))
         return None
+    if keyed := [name for name in KeySettings.__annotations__ if settings.get(name) is not None]:
+        raise InvalidField("does not apply to a schedule: set overlap, or give it to `using`", field=keyed[0])
     try:
         body.signature.bind()
     except TypeError as error:

@@ -5,7 +5,8 @@ from the task. The client reads the first request's jobs and compares the argume
 with the stored values in place of those that may differ, and the node compares the rest.
 
 This works with nodes of every release, and every role that may create a job may also read it. A job that retention has
-removed cannot be compared, so its conflict stands.
+removed cannot be compared, so its conflict stands. So does that of a request with a job key, whose job may have the
+arguments and settings of any other send.
 """
 
 import copy
@@ -51,7 +52,7 @@ async def first_id_of_repeat(
     for at, (job, own) in enumerate(zip(_jobs(request), rules, strict=True)):
         if own is not None:
             groups.setdefault((job.handler, own.own_settings), {})[at] = own
-    if not groups or conflict.metadata.get("differs") == "jobs":
+    if not groups or conflict.metadata.get("differs") == "jobs" or any(job.key for job in _jobs(request)):
         return None
     first_id = int(conflict.metadata["first_job_id"])
     # The caller's grant may not include the queue that the task had before. The request then keeps its new queue, and

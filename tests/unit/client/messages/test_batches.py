@@ -44,6 +44,9 @@ def test_a_batch_has_the_same_messages_as_single_conversions() -> None:
             labels=rng.choice([{}, {str(number): "x"}]),
             tenant=rng.choice(["", f"t{number}"]),
             concurrency_key=rng.choice(["", f"k{number}"]),
+            key=rng.choice([None, f"j{number}"]),
+            if_waiting=rng.choice(["keep", "replace"]),
+            max_delay=rng.choice([None, 0, 60]),
             retry=rng.choice([None, RetryPolicy(max_attempts=rng.randint(1, 2))]),
             **rng.choice(schedules),
         )

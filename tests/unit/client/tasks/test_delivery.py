@@ -59,6 +59,18 @@ async def test_a_refused_job_costs_no_other_and_a_retryable_one_is_repeated() ->
         assert [len(request.requests) for request in node.requests] == [4, 1]
 
 
+async def test_a_send_that_needs_a_retry_is_not_overtaken_by_the_next_of_its_key() -> None:
+    async with JobsNode() as node:
+        app = Worker([node.address], send_timeout=DEADLINE_S)
+        sends = app.sender = Collected()
+        note = app.task(name="note")(lambda: None)
+        for name in ("a1", "a2", "b1", "b2"):
+            note.using(key=name[0], job_name=name, request_id=name).send()
+        node.refusals["a1"] = create_error(Code.UNAVAILABLE, "NO_QUORUM")
+        assert not await asyncio.to_thread(deliver_together, sends)
+        assert [job.name for job in node.jobs.values()] == ["b1", "a1", "a2", "b2"]
+
+
 def test_an_unencodable_request_id_is_refused_before_its_send_is_deferred() -> None:
     app = Worker()
     sends = app.sender = Collected()
