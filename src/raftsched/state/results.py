@@ -36,6 +36,8 @@ class JobsCreated:
 
     job_ids: Sequence[int]
     existed: bool
+    # For each job, whether its create was merged into a job with the same job key. Empty if none was.
+    merged: Sequence[bool] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,14 @@ class JobCancelled:
     """The job is CANCELLED, by this request or an earlier one."""
 
     job: int
+
+
+@dataclass(frozen=True, slots=True)
+class JobsCancelled:
+    """The result of CancelJobsByKey. `existed` is true if an earlier copy of the request cancelled the jobs."""
+
+    job_ids: Sequence[int]
+    existed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,6 +316,7 @@ Result = (
     | CreatedEach
     | KeyConflict
     | JobCancelled
+    | JobsCancelled
     | JobChanged
     | Ensured
     | WorkflowChanged

@@ -134,6 +134,7 @@ class Tables:
     ready_cursors: lmdb._Database
     expiry: lmdb._Database
     families: lmdb._Database
+    job_keys: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -246,8 +246,9 @@ EXTRA_RETIREMENT = 17
 EXTRA_PREDECESSOR = 18
 EXTRA_COMPLETED_PAUSE = 19
 EXTRA_UPSTREAM_FAILED = 20
+EXTRA_KEY = 21
 # The highest kind of extra.
-EXTRA_LAST = 20
+EXTRA_LAST = 21
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

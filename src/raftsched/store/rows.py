@@ -166,6 +166,7 @@ RETENTION = struct.Struct(">QB")
 #   takes several passes, this has the execution to remove u64, and the older execution u64 at which the check resumes.
 #   Only levels 1 to 3 write it.
 # * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
+# * EXTRA_KEY: see store/jobs/key_rows.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

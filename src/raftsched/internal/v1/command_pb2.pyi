@@ -57,7 +57,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "intern_profiles", "cancel_backfill", "retry_now", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +104,7 @@ class Command(_message.Message):
     INTERN_PROFILES_FIELD_NUMBER: _ClassVar[int]
     CANCEL_BACKFILL_FIELD_NUMBER: _ClassVar[int]
     RETRY_NOW_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_JOBS_BY_KEY_FIELD_NUMBER: _ClassVar[int]
     RECLAIM_FIELD_NUMBER: _ClassVar[int]
     CLAIM_KEY_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -183,6 +184,7 @@ class Command(_message.Message):
     intern_profiles: InternProfiles
     cancel_backfill: CancelBackfill
     retry_now: RetryNow
+    cancel_jobs_by_key: CancelJobsByKey
     reclaim: Reclaim
     claim_key: ClaimKey
     complete_key: CompleteKey
@@ -216,7 +218,7 @@ class Command(_message.Message):
     check_wait: CheckWait
     cancel_children: CancelChildren
     signal_job: SignalJob
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("step", "session", "execution", "token")
@@ -269,7 +271,7 @@ class Once(_message.Message):
     def __init__(self, about: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "has_key")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -301,6 +303,7 @@ class Profile(_message.Message):
     PAUSE_AFTER_FAILURES_FIELD_NUMBER: _ClassVar[int]
     DEPENDENCY_RULE_FIELD_NUMBER: _ClassVar[int]
     JITTER_AROUND_FIELD_NUMBER: _ClassVar[int]
+    HAS_KEY_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -332,7 +335,8 @@ class Profile(_message.Message):
     pause_after_failures: int
     dependency_rule: int
     jitter_around: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ...) -> None: ...
+    has_key: bool
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., has_key: bool = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
@@ -369,7 +373,7 @@ class ScheduleCalendar(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., calendar: _Optional[str] = ..., rule: _Optional[int] = ...) -> None: ...
 
 class CreateJobs(_message.Message):
-    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed", "packed")
+    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed", "packed", "job_keys")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     PROFILES_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
@@ -379,6 +383,7 @@ class CreateJobs(_message.Message):
     NODES_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
     PACKED_FIELD_NUMBER: _ClassVar[int]
+    JOB_KEYS_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[NewJob]
     profiles: _containers.RepeatedScalarFieldContainer[bytes]
     schedules: _containers.RepeatedCompositeFieldContainer[NewSchedule]
@@ -388,7 +393,44 @@ class CreateJobs(_message.Message):
     nodes: _containers.RepeatedScalarFieldContainer[str]
     delayed: _containers.RepeatedScalarFieldContainer[int]
     packed: PackedJobs
-    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ..., packed: _Optional[_Union[PackedJobs, _Mapping]] = ...) -> None: ...
+    job_keys: JobKeys
+    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ..., packed: _Optional[_Union[PackedJobs, _Mapping]] = ..., job_keys: _Optional[_Union[JobKeys, _Mapping]] = ...) -> None: ...
+
+class JobKeys(_message.Message):
+    __slots__ = ("keys", "policies", "positions")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    POLICIES_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedScalarFieldContainer[str]
+    policies: _containers.RepeatedCompositeFieldContainer[KeyPolicy]
+    positions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, keys: _Optional[_Iterable[str]] = ..., policies: _Optional[_Iterable[_Union[KeyPolicy, _Mapping]]] = ..., positions: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class KeyPolicy(_message.Message):
+    __slots__ = ("if_waiting", "if_running", "max_delay_ms", "queues")
+    IF_WAITING_FIELD_NUMBER: _ClassVar[int]
+    IF_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    MAX_DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    if_waiting: int
+    if_running: int
+    max_delay_ms: int
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, if_waiting: _Optional[int] = ..., if_running: _Optional[int] = ..., max_delay_ms: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class CancelJobsByKey(_message.Message):
+    __slots__ = ("namespace", "handler", "key", "queues", "request_id")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    handler: str
+    key: str
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    request_id: str
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class PackedJobs(_message.Message):
     __slots__ = ("profiles", "schedules", "due_ms", "names", "payloads", "labels")

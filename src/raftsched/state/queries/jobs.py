@@ -18,7 +18,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, predecessors, profile_rows, retirement_flags
+from raftsched.store.jobs import job_table, key_rows, predecessors, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.store.jobs.etag import etag_of
@@ -59,6 +59,9 @@ class JobRecord:
     completed_paused_ms: int = 0
     # If an execution has spawned this job: that parent's record of its children, its *family*.
     parent: families.Family | None = None
+    # The job key, and the number of creates that the job stands for. Empty and 0 for a job without a key.
+    key: str = ""
+    sends: int = 0
 
     @property
     def waits(self) -> bool:
@@ -167,6 +170,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     wait = _wait(view, job) if profile.dependency_rule else None
     workflow = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
     shared_bytes = profile.ByteSize() + (schedule.ByteSize() if schedule is not None else 0)
+    _, sends, key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
     return JobRecord(
         job,
         row,
@@ -182,6 +186,8 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
+        key=key,
+        sends=sends,
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )

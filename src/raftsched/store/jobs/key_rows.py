@@ -1,0 +1,53 @@
+"""The stored form of job keys. state/rules/job_keys/ has their rules.
+
+    job_keys: digest of (namespace, handler, key), 16 bytes -> the key's one or two unfinished jobs u64, in running order
+    extras, EXTRA_KEY: that digest | sends u64 | the key utf-8
+
+The first row is deleted when its last job ends. The second is deleted with its job.
+"""
+
+import struct
+from hashlib import blake2b
+from typing import NamedTuple
+
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+DIGEST_BYTES = 16
+_HEAD = struct.Struct(f">{DIGEST_BYTES}sQ")
+
+
+class KeyOfJob(NamedTuple):
+    digest: bytes = b""
+    # The number of creates that the job stands for.
+    sends: int = 0
+    text: str = ""
+
+
+def scope(namespace: str, handler: str) -> bytes:
+    """Returns the part of a digest's input that all keys of one handler share."""
+    return keys.digest_key((namespace.encode(), handler.encode()))
+
+
+def digest(of_scope: bytes, text: str) -> bytes:
+    return blake2b(of_scope + text.encode(), digest_size=DIGEST_BYTES).digest()
+
+
+def pack(key_digest: bytes, sends: int, text: str) -> bytes:
+    return _HEAD.pack(key_digest, sends) + text.encode()
+
+
+def of_job(reader: Reader, job_key: bytes) -> KeyOfJob:
+    """Returns the job's key; an empty one if it has none."""
+    value = reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_KEY))
+    if value is None:
+        return KeyOfJob()
+    key_digest, sends = _HEAD.unpack_from(value)
+    return KeyOfJob(key_digest, sends, value[_HEAD.size :].decode())
+
+
+def job_ahead(reader: Reader, job: int) -> int:
+    """Returns the job of the same key that must end before this one may begin, or 0."""
+    key_digest = of_job(reader, job_key := keys.pack_id(job)).digest
+    jobs = (key_digest and reader.get(reader.tables.job_keys, key_digest)) or b""
+    return keys.unpack_id(jobs[: keys.ID_BYTES]) if jobs[keys.ID_BYTES :] == job_key else 0
