@@ -25,6 +25,116 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// What a create does if a job with its key waits. It returns that job in both cases.
+type IfWaiting int32
+
+const (
+	// Means REPLACE.
+	IfWaiting_IF_WAITING_UNSPECIFIED IfWaiting = 0
+	// The waiting job keeps its id, and gets the new payload, time, labels and settings.
+	IfWaiting_IF_WAITING_REPLACE IfWaiting = 1
+	// The waiting job stays as it is.
+	IfWaiting_IF_WAITING_KEEP IfWaiting = 2
+)
+
+// Enum value maps for IfWaiting.
+var (
+	IfWaiting_name = map[int32]string{
+		0: "IF_WAITING_UNSPECIFIED",
+		1: "IF_WAITING_REPLACE",
+		2: "IF_WAITING_KEEP",
+	}
+	IfWaiting_value = map[string]int32{
+		"IF_WAITING_UNSPECIFIED": 0,
+		"IF_WAITING_REPLACE":     1,
+		"IF_WAITING_KEEP":        2,
+	}
+)
+
+func (x IfWaiting) Enum() *IfWaiting {
+	p := new(IfWaiting)
+	*p = x
+	return p
+}
+
+func (x IfWaiting) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IfWaiting) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_job_proto_enumTypes[0].Descriptor()
+}
+
+func (IfWaiting) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_job_proto_enumTypes[0]
+}
+
+func (x IfWaiting) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IfWaiting.Descriptor instead.
+func (IfWaiting) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{0}
+}
+
+// What a create does if a job with its key has begun. That includes a job between two attempts.
+type IfRunning int32
+
+const (
+	// Means QUEUE.
+	IfRunning_IF_RUNNING_UNSPECIFIED IfRunning = 0
+	// The new job waits until that job has ended.
+	IfRunning_IF_RUNNING_QUEUE IfRunning = 1
+	// No job is created. Unless another job waits, the create returns the job that has begun.
+	IfRunning_IF_RUNNING_SKIP IfRunning = 2
+	// The job that has begun is cancelled.
+	IfRunning_IF_RUNNING_REPLACE IfRunning = 3
+)
+
+// Enum value maps for IfRunning.
+var (
+	IfRunning_name = map[int32]string{
+		0: "IF_RUNNING_UNSPECIFIED",
+		1: "IF_RUNNING_QUEUE",
+		2: "IF_RUNNING_SKIP",
+		3: "IF_RUNNING_REPLACE",
+	}
+	IfRunning_value = map[string]int32{
+		"IF_RUNNING_UNSPECIFIED": 0,
+		"IF_RUNNING_QUEUE":       1,
+		"IF_RUNNING_SKIP":        2,
+		"IF_RUNNING_REPLACE":     3,
+	}
+)
+
+func (x IfRunning) Enum() *IfRunning {
+	p := new(IfRunning)
+	*p = x
+	return p
+}
+
+func (x IfRunning) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IfRunning) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_job_proto_enumTypes[1].Descriptor()
+}
+
+func (IfRunning) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_job_proto_enumTypes[1]
+}
+
+func (x IfRunning) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IfRunning.Descriptor instead.
+func (IfRunning) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{1}
+}
+
 // The direction in which jitter moves an occurrence's due time. Its `scheduled_for` stays the scheduled time in both
 // modes.
 type JitterMode int32
@@ -64,11 +174,11 @@ func (x JitterMode) String() string {
 }
 
 func (JitterMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[0].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[2].Descriptor()
 }
 
 func (JitterMode) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[0]
+	return &file_raftsched_v1_job_proto_enumTypes[2]
 }
 
 func (x JitterMode) Number() protoreflect.EnumNumber {
@@ -77,7 +187,7 @@ func (x JitterMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JitterMode.Descriptor instead.
 func (JitterMode) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{0}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{2}
 }
 
 // The policy for a fixed time of day that is skipped when clocks go forward.
@@ -116,11 +226,11 @@ func (x GapPolicy) String() string {
 }
 
 func (GapPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[1].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[3].Descriptor()
 }
 
 func (GapPolicy) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[1]
+	return &file_raftsched_v1_job_proto_enumTypes[3]
 }
 
 func (x GapPolicy) Number() protoreflect.EnumNumber {
@@ -129,7 +239,7 @@ func (x GapPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GapPolicy.Descriptor instead.
 func (GapPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 // The policy for a fixed time of day that occurs twice when clocks go back.
@@ -170,11 +280,11 @@ func (x FoldPolicy) String() string {
 }
 
 func (FoldPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[2].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[4].Descriptor()
 }
 
 func (FoldPolicy) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[2]
+	return &file_raftsched_v1_job_proto_enumTypes[4]
 }
 
 func (x FoldPolicy) Number() protoreflect.EnumNumber {
@@ -183,7 +293,7 @@ func (x FoldPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FoldPolicy.Descriptor instead.
 func (FoldPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 type CalendarRule int32
@@ -223,11 +333,11 @@ func (x CalendarRule) String() string {
 }
 
 func (CalendarRule) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[3].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[5].Descriptor()
 }
 
 func (CalendarRule) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[3]
+	return &file_raftsched_v1_job_proto_enumTypes[5]
 }
 
 func (x CalendarRule) Number() protoreflect.EnumNumber {
@@ -236,7 +346,7 @@ func (x CalendarRule) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CalendarRule.Descriptor instead.
 func (CalendarRule) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 // The rule decides when a dependent job runs. An upstream succeeds when its execution succeeds. It fails when that
@@ -292,11 +402,11 @@ func (x DependencyRule) String() string {
 }
 
 func (DependencyRule) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[4].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[6].Descriptor()
 }
 
 func (DependencyRule) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[4]
+	return &file_raftsched_v1_job_proto_enumTypes[6]
 }
 
 func (x DependencyRule) Number() protoreflect.EnumNumber {
@@ -305,7 +415,7 @@ func (x DependencyRule) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DependencyRule.Descriptor instead.
 func (DependencyRule) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 // How the delay grows from attempt to attempt.
@@ -349,11 +459,11 @@ func (x Backoff) String() string {
 }
 
 func (Backoff) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[5].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[7].Descriptor()
 }
 
 func (Backoff) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[5]
+	return &file_raftsched_v1_job_proto_enumTypes[7]
 }
 
 func (x Backoff) Number() protoreflect.EnumNumber {
@@ -362,7 +472,7 @@ func (x Backoff) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backoff.Descriptor instead.
 func (Backoff) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 type OverlapPolicy int32
@@ -410,11 +520,11 @@ func (x OverlapPolicy) String() string {
 }
 
 func (OverlapPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[6].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[8].Descriptor()
 }
 
 func (OverlapPolicy) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[6]
+	return &file_raftsched_v1_job_proto_enumTypes[8]
 }
 
 func (x OverlapPolicy) Number() protoreflect.EnumNumber {
@@ -423,7 +533,7 @@ func (x OverlapPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OverlapPolicy.Descriptor instead.
 func (OverlapPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 // The policy for missed occurrences. An occurrence is missed when it fires more than a second after it was due, because
@@ -470,11 +580,11 @@ func (x CatchUpPolicy) String() string {
 }
 
 func (CatchUpPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[7].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[9].Descriptor()
 }
 
 func (CatchUpPolicy) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[7]
+	return &file_raftsched_v1_job_proto_enumTypes[9]
 }
 
 func (x CatchUpPolicy) Number() protoreflect.EnumNumber {
@@ -483,7 +593,7 @@ func (x CatchUpPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUpPolicy.Descriptor instead.
 func (CatchUpPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 type JobState int32
@@ -549,11 +659,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[8].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[10].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[8]
+	return &file_raftsched_v1_job_proto_enumTypes[10]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -562,7 +672,7 @@ func (x JobState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobState.Descriptor instead.
 func (JobState) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 // The values of ExecutionState, and SKIPPED.
@@ -620,11 +730,11 @@ func (x RunOutcome) String() string {
 }
 
 func (RunOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[9].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[11].Descriptor()
 }
 
 func (RunOutcome) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[9]
+	return &file_raftsched_v1_job_proto_enumTypes[11]
 }
 
 func (x RunOutcome) Number() protoreflect.EnumNumber {
@@ -633,7 +743,7 @@ func (x RunOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RunOutcome.Descriptor instead.
 func (RunOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 type JobOrder int32
@@ -675,11 +785,11 @@ func (x JobOrder) String() string {
 }
 
 func (JobOrder) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[10].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[12].Descriptor()
 }
 
 func (JobOrder) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[10]
+	return &file_raftsched_v1_job_proto_enumTypes[12]
 }
 
 func (x JobOrder) Number() protoreflect.EnumNumber {
@@ -688,7 +798,7 @@ func (x JobOrder) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobOrder.Descriptor instead.
 func (JobOrder) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 type ScheduleMarkKind int32
@@ -748,11 +858,11 @@ func (x ScheduleMarkKind) String() string {
 }
 
 func (ScheduleMarkKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_job_proto_enumTypes[11].Descriptor()
+	return file_raftsched_v1_job_proto_enumTypes[13].Descriptor()
 }
 
 func (ScheduleMarkKind) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_job_proto_enumTypes[11]
+	return &file_raftsched_v1_job_proto_enumTypes[13]
 }
 
 func (x ScheduleMarkKind) Number() protoreflect.EnumNumber {
@@ -761,7 +871,7 @@ func (x ScheduleMarkKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScheduleMarkKind.Descriptor instead.
 func (ScheduleMarkKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 type Job struct {
@@ -831,7 +941,7 @@ type Job struct {
 	ConcurrencyLimit uint32 `protobuf:"varint,28,opt,name=concurrency_limit,json=concurrencyLimit,proto3" json:"concurrency_limit,omitempty"`
 	// Pauses the job after this many consecutive executions have become dead letters. 0 means never.
 	PauseAfterFailures uint32 `protobuf:"varint,29,opt,name=pause_after_failures,json=pauseAfterFailures,proto3" json:"pause_after_failures,omitempty"`
-	// This field and the following fields are output only, except for jitter_mode, start_delay and end_delay.
+	// This field and the following fields up to jitter_mode are output only.
 	State      JobState               `protobuf:"varint,30,opt,name=state,proto3,enum=raftsched.v1.JobState" json:"state,omitempty"`
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// The next occurrence's scheduled time; unset when there is none.
@@ -873,9 +983,25 @@ type Job struct {
 	// The execution that spawned this job, if any. Ignored in requests. Since 0.4.0.
 	Parent *Parent `protobuf:"bytes,56,opt,name=parent,proto3" json:"parent,omitempty"`
 	// The children of the newest execution, if it has any. Set only by GetJob; ignored in requests. Since 0.4.0.
-	Children      *ChildCounts `protobuf:"bytes,57,opt,name=children,proto3" json:"children,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Children *ChildCounts `protobuf:"bytes,57,opt,name=children,proto3" json:"children,omitempty"`
+	// The job key, up to 200 characters. Among the jobs with the same namespace, handler and key, at most one has begun
+	// and at most one waits. A job waits until its first lease, and has begun from then until it ends. `if_waiting` and
+	// `if_running` decide whether a create makes a job, or is merged into one of these two. Only for one-off jobs without
+	// a name, upstreams or a parent. Needs cluster level 4.
+	Key string `protobuf:"bytes,58,opt,name=key,proto3" json:"key,omitempty"`
+	// Input only, and only with a key.
+	IfWaiting IfWaiting `protobuf:"varint,59,opt,name=if_waiting,json=ifWaiting,proto3,enum=raftsched.v1.IfWaiting" json:"if_waiting,omitempty"`
+	IfRunning IfRunning `protobuf:"varint,60,opt,name=if_running,json=ifRunning,proto3,enum=raftsched.v1.IfRunning" json:"if_running,omitempty"`
+	// Input only, and only with a key and IF_WAITING_REPLACE. The job is due at most this long after it was created,
+	// however often its time is replaced. At least `delay`, and up to 10 years; no bound when unset.
+	MaxDelay *durationpb.Duration `protobuf:"bytes,61,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
+	// The number of creates that a job with a key stands for, including the first. Ignored in requests.
+	Sends uint64 `protobuf:"varint,62,opt,name=sends,proto3" json:"sends,omitempty"`
+	// The average number of executions with this job's concurrency_key that are leased per second, as in
+	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
+	ConcurrencyRatePerS float64 `protobuf:"fixed64,63,opt,name=concurrency_rate_per_s,json=concurrencyRatePerS,proto3" json:"concurrency_rate_per_s,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -1287,6 +1413,48 @@ func (x *Job) GetChildren() *ChildCounts {
 		return x.Children
 	}
 	return nil
+}
+
+func (x *Job) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Job) GetIfWaiting() IfWaiting {
+	if x != nil {
+		return x.IfWaiting
+	}
+	return IfWaiting_IF_WAITING_UNSPECIFIED
+}
+
+func (x *Job) GetIfRunning() IfRunning {
+	if x != nil {
+		return x.IfRunning
+	}
+	return IfRunning_IF_RUNNING_UNSPECIFIED
+}
+
+func (x *Job) GetMaxDelay() *durationpb.Duration {
+	if x != nil {
+		return x.MaxDelay
+	}
+	return nil
+}
+
+func (x *Job) GetSends() uint64 {
+	if x != nil {
+		return x.Sends
+	}
+	return 0
+}
+
+func (x *Job) GetConcurrencyRatePerS() float64 {
+	if x != nil {
+		return x.ConcurrencyRatePerS
+	}
+	return 0
 }
 
 type isJob_Schedule interface {
@@ -2103,7 +2271,10 @@ type CreateJobResponse struct {
 	// True when request_id had been used for this same job before.
 	Existed bool `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
 	// Raft index at which the job was registered or found; see ReadOptions.min_index.
-	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	Index uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	// True if no job was created, because `job` has the same key and does the work. A repeated request gets the same
+	// value as the first.
+	Merged        bool `protobuf:"varint,4,opt,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2157,6 +2328,13 @@ func (x *CreateJobResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *CreateJobResponse) GetMerged() bool {
+	if x != nil {
+		return x.Merged
+	}
+	return false
 }
 
 type BatchCreateJobsRequest struct {
@@ -2215,9 +2393,11 @@ func (x *BatchCreateJobsRequest) GetRequestId() string {
 type BatchCreateJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ids in the order of the request.
-	JobIds        []uint64 `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
-	Existed       bool     `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
-	Index         uint64   `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	JobIds  []uint64 `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
+	Existed bool     `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
+	Index   uint64   `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	// CreateJobResponse.merged for each job, or empty if none was merged. Keys are decided in the order of the request.
+	Merged        []bool `protobuf:"varint,4,rep,packed,name=merged,proto3" json:"merged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2271,6 +2451,13 @@ func (x *BatchCreateJobsResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *BatchCreateJobsResponse) GetMerged() []bool {
+	if x != nil {
+		return x.Merged
+	}
+	return nil
 }
 
 type BulkCreateJobsRequest struct {
@@ -3200,6 +3387,129 @@ func (x *CancelJobResponse) GetIndex() uint64 {
 	return 0
 }
 
+type CancelJobsByKeyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Handler   string `protobuf:"bytes,2,opt,name=handler,proto3" json:"handler,omitempty"`
+	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// See PauseJobRequest.request_id. A repeated request returns its first response, and spares newer jobs of the key.
+	RequestId     *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelJobsByKeyRequest) Reset() {
+	*x = CancelJobsByKeyRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelJobsByKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelJobsByKeyRequest) ProtoMessage() {}
+
+func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelJobsByKeyRequest.ProtoReflect.Descriptor instead.
+func (*CancelJobsByKeyRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *CancelJobsByKeyRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CancelJobsByKeyRequest) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *CancelJobsByKeyRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *CancelJobsByKeyRequest) GetRequestId() string {
+	if x != nil && x.RequestId != nil {
+		return *x.RequestId
+	}
+	return ""
+}
+
+type CancelJobsByKeyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The jobs that were cancelled: none, one or two.
+	JobIds        []uint64 `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
+	Index         uint64   `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelJobsByKeyResponse) Reset() {
+	*x = CancelJobsByKeyResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelJobsByKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelJobsByKeyResponse) ProtoMessage() {}
+
+func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelJobsByKeyResponse.ProtoReflect.Descriptor instead.
+func (*CancelJobsByKeyResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *CancelJobsByKeyResponse) GetJobIds() []uint64 {
+	if x != nil {
+		return x.JobIds
+	}
+	return nil
+}
+
+func (x *CancelJobsByKeyResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type UpdateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id and its new values. Fields that the mask does not name are ignored.
@@ -3220,7 +3530,7 @@ type UpdateJobRequest struct {
 
 func (x *UpdateJobRequest) Reset() {
 	*x = UpdateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3542,7 @@ func (x *UpdateJobRequest) String() string {
 func (*UpdateJobRequest) ProtoMessage() {}
 
 func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3555,7 @@ func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobRequest.ProtoReflect.Descriptor instead.
 func (*UpdateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UpdateJobRequest) GetJob() *Job {
@@ -3293,7 +3603,7 @@ type UpdateJobResponse struct {
 
 func (x *UpdateJobResponse) Reset() {
 	*x = UpdateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3615,7 @@ func (x *UpdateJobResponse) String() string {
 func (*UpdateJobResponse) ProtoMessage() {}
 
 func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3628,7 @@ func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobResponse.ProtoReflect.Descriptor instead.
 func (*UpdateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpdateJobResponse) GetJob() *Job {
@@ -3352,7 +3662,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3364,7 +3674,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3377,7 +3687,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PauseJobRequest) GetId() uint64 {
@@ -3418,7 +3728,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3430,7 +3740,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3443,7 +3753,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -3473,7 +3783,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3485,7 +3795,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3498,7 +3808,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ResumeJobRequest) GetId() uint64 {
@@ -3532,7 +3842,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3854,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3867,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -3598,7 +3908,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3610,7 +3920,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3623,7 +3933,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TriggerJobRequest) GetId() uint64 {
@@ -3695,7 +4005,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3707,7 +4017,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3720,7 +4030,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() uint64 {
@@ -3765,7 +4075,7 @@ type RescheduleJobRequest struct {
 
 func (x *RescheduleJobRequest) Reset() {
 	*x = RescheduleJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +4087,7 @@ func (x *RescheduleJobRequest) String() string {
 func (*RescheduleJobRequest) ProtoMessage() {}
 
 func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +4100,7 @@ func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RescheduleJobRequest) GetId() uint64 {
@@ -3831,7 +4141,7 @@ type RescheduleJobResponse struct {
 
 func (x *RescheduleJobResponse) Reset() {
 	*x = RescheduleJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +4153,7 @@ func (x *RescheduleJobResponse) String() string {
 func (*RescheduleJobResponse) ProtoMessage() {}
 
 func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +4166,7 @@ func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RescheduleJobResponse) GetJob() *Job {
@@ -3886,7 +4196,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +4208,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +4221,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeleteJobRequest) GetId() uint64 {
@@ -3950,7 +4260,7 @@ type PreviewScheduleRequest struct {
 
 func (x *PreviewScheduleRequest) Reset() {
 	*x = PreviewScheduleRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4272,7 @@ func (x *PreviewScheduleRequest) String() string {
 func (*PreviewScheduleRequest) ProtoMessage() {}
 
 func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4285,7 @@ func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PreviewScheduleRequest) GetJob() *Job {
@@ -4016,7 +4326,7 @@ type PreviewScheduleResponse struct {
 
 func (x *PreviewScheduleResponse) Reset() {
 	*x = PreviewScheduleResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4028,7 +4338,7 @@ func (x *PreviewScheduleResponse) String() string {
 func (*PreviewScheduleResponse) ProtoMessage() {}
 
 func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4041,7 +4351,7 @@ func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PreviewScheduleResponse) GetTicks() []*timestamppb.Timestamp {
@@ -4100,7 +4410,7 @@ type ScheduleMark struct {
 
 func (x *ScheduleMark) Reset() {
 	*x = ScheduleMark{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4112,7 +4422,7 @@ func (x *ScheduleMark) String() string {
 func (*ScheduleMark) ProtoMessage() {}
 
 func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4125,7 +4435,7 @@ func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleMark.ProtoReflect.Descriptor instead.
 func (*ScheduleMark) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ScheduleMark) GetKind() ScheduleMarkKind {
@@ -4179,7 +4489,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4501,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4204,7 +4514,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteJobResponse) GetIndex() uint64 {
@@ -4218,7 +4528,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd6\x12\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x14\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4284,7 +4594,15 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"startDelay\x126\n" +
 	"\tend_delay\x184 \x01(\v2\x19.google.protobuf.DurationR\bendDelay\x12,\n" +
 	"\x06parent\x188 \x01(\v2\x14.raftsched.v1.ParentR\x06parent\x125\n" +
-	"\bchildren\x189 \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x1a9\n" +
+	"\bchildren\x189 \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12\x10\n" +
+	"\x03key\x18: \x01(\tR\x03key\x126\n" +
+	"\n" +
+	"if_waiting\x18; \x01(\x0e2\x17.raftsched.v1.IfWaitingR\tifWaiting\x126\n" +
+	"\n" +
+	"if_running\x18< \x01(\x0e2\x17.raftsched.v1.IfRunningR\tifRunning\x126\n" +
+	"\tmax_delay\x18= \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x12\x14\n" +
+	"\x05sends\x18> \x01(\x04R\x05sends\x123\n" +
+	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
@@ -4357,20 +4675,22 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\"\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"h\n" +
+	"\v_request_id\"\x80\x01\n" +
 	"\x11CreateJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"r\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x16\n" +
+	"\x06merged\x18\x04 \x01(\bR\x06merged\"r\n" +
 	"\x16BatchCreateJobsRequest\x12%\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12\"\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"b\n" +
+	"\v_request_id\"z\n" +
 	"\x17BatchCreateJobsResponse\x12\x17\n" +
 	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"S\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x16\n" +
+	"\x06merged\x18\x04 \x03(\bR\x06merged\"S\n" +
 	"\x15BulkCreateJobsRequest\x12:\n" +
 	"\brequests\x18\x01 \x03(\v2\x1e.raftsched.v1.CreateJobRequestR\brequests\"Q\n" +
 	"\x16BulkCreateJobsResponse\x127\n" +
@@ -4436,6 +4756,16 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\v_request_id\"N\n" +
 	"\x11CancelJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x95\x01\n" +
+	"\x16CancelJobsByKeyRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"\v_request_id\"H\n" +
+	"\x17CancelJobsByKeyResponse\x12\x17\n" +
+	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"\xed\x01\n" +
 	"\x10UpdateJobRequest\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12;\n" +
@@ -4520,7 +4850,16 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12\x14\n" +
 	"\x05count\x18\x06 \x01(\rR\x05count\")\n" +
 	"\x11DeleteJobResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index*X\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index*T\n" +
+	"\tIfWaiting\x12\x1a\n" +
+	"\x16IF_WAITING_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12IF_WAITING_REPLACE\x10\x01\x12\x13\n" +
+	"\x0fIF_WAITING_KEEP\x10\x02*j\n" +
+	"\tIfRunning\x12\x1a\n" +
+	"\x16IF_RUNNING_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10IF_RUNNING_QUEUE\x10\x01\x12\x13\n" +
+	"\x0fIF_RUNNING_SKIP\x10\x02\x12\x16\n" +
+	"\x12IF_RUNNING_REPLACE\x10\x03*X\n" +
 	"\n" +
 	"JitterMode\x12\x1b\n" +
 	"\x17JITTER_MODE_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -4602,7 +4941,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x1dSCHEDULE_MARK_KIND_FOLD_TWICE\x10\x05\x12%\n" +
 	"!SCHEDULE_MARK_KIND_CALENDAR_MOVED\x10\x06\x12(\n" +
 	"$SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED\x10\a\x12\x1f\n" +
-	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\xb5\b\n" +
+	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\x95\t\n" +
 	"\n" +
 	"JobService\x12L\n" +
 	"\tCreateJob\x12\x1e.raftsched.v1.CreateJobRequest\x1a\x1f.raftsched.v1.CreateJobResponse\x12^\n" +
@@ -4610,7 +4949,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x0eBulkCreateJobs\x12#.raftsched.v1.BulkCreateJobsRequest\x1a$.raftsched.v1.BulkCreateJobsResponse\x12C\n" +
 	"\x06GetJob\x12\x1b.raftsched.v1.GetJobRequest\x1a\x1c.raftsched.v1.GetJobResponse\x12I\n" +
 	"\bListJobs\x12\x1d.raftsched.v1.ListJobsRequest\x1a\x1e.raftsched.v1.ListJobsResponse\x12L\n" +
-	"\tCancelJob\x12\x1e.raftsched.v1.CancelJobRequest\x1a\x1f.raftsched.v1.CancelJobResponse\x12L\n" +
+	"\tCancelJob\x12\x1e.raftsched.v1.CancelJobRequest\x1a\x1f.raftsched.v1.CancelJobResponse\x12^\n" +
+	"\x0fCancelJobsByKey\x12$.raftsched.v1.CancelJobsByKeyRequest\x1a%.raftsched.v1.CancelJobsByKeyResponse\x12L\n" +
 	"\tUpdateJob\x12\x1e.raftsched.v1.UpdateJobRequest\x1a\x1f.raftsched.v1.UpdateJobResponse\x12I\n" +
 	"\bPauseJob\x12\x1d.raftsched.v1.PauseJobRequest\x1a\x1e.raftsched.v1.PauseJobResponse\x12L\n" +
 	"\tResumeJob\x12\x1e.raftsched.v1.ResumeJobRequest\x1a\x1f.raftsched.v1.ResumeJobResponse\x12O\n" +
@@ -4633,191 +4973,200 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_job_proto_rawDescData
 }
 
-var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_raftsched_v1_job_proto_goTypes = []any{
-	(JitterMode)(0),                 // 0: raftsched.v1.JitterMode
-	(GapPolicy)(0),                  // 1: raftsched.v1.GapPolicy
-	(FoldPolicy)(0),                 // 2: raftsched.v1.FoldPolicy
-	(CalendarRule)(0),               // 3: raftsched.v1.CalendarRule
-	(DependencyRule)(0),             // 4: raftsched.v1.DependencyRule
-	(Backoff)(0),                    // 5: raftsched.v1.Backoff
-	(OverlapPolicy)(0),              // 6: raftsched.v1.OverlapPolicy
-	(CatchUpPolicy)(0),              // 7: raftsched.v1.CatchUpPolicy
-	(JobState)(0),                   // 8: raftsched.v1.JobState
-	(RunOutcome)(0),                 // 9: raftsched.v1.RunOutcome
-	(JobOrder)(0),                   // 10: raftsched.v1.JobOrder
-	(ScheduleMarkKind)(0),           // 11: raftsched.v1.ScheduleMarkKind
-	(*Job)(nil),                     // 12: raftsched.v1.Job
-	(*Parent)(nil),                  // 13: raftsched.v1.Parent
-	(*ChildCounts)(nil),             // 14: raftsched.v1.ChildCounts
-	(*Cron)(nil),                    // 15: raftsched.v1.Cron
-	(*CalendarUse)(nil),             // 16: raftsched.v1.CalendarUse
-	(*Interval)(nil),                // 17: raftsched.v1.Interval
-	(*Dependencies)(nil),            // 18: raftsched.v1.Dependencies
-	(*RetryPolicy)(nil),             // 19: raftsched.v1.RetryPolicy
-	(*Retention)(nil),               // 20: raftsched.v1.Retention
-	(*Run)(nil),                     // 21: raftsched.v1.Run
-	(*CreateJobRequest)(nil),        // 22: raftsched.v1.CreateJobRequest
-	(*CreateJobResponse)(nil),       // 23: raftsched.v1.CreateJobResponse
-	(*BatchCreateJobsRequest)(nil),  // 24: raftsched.v1.BatchCreateJobsRequest
-	(*BatchCreateJobsResponse)(nil), // 25: raftsched.v1.BatchCreateJobsResponse
-	(*BulkCreateJobsRequest)(nil),   // 26: raftsched.v1.BulkCreateJobsRequest
-	(*BulkCreateJobsResponse)(nil),  // 27: raftsched.v1.BulkCreateJobsResponse
-	(*CreateOutcome)(nil),           // 28: raftsched.v1.CreateOutcome
-	(*CreateError)(nil),             // 29: raftsched.v1.CreateError
-	(*ReadOptions)(nil),             // 30: raftsched.v1.ReadOptions
-	(*GetJobRequest)(nil),           // 31: raftsched.v1.GetJobRequest
-	(*JobName)(nil),                 // 32: raftsched.v1.JobName
-	(*GetJobResponse)(nil),          // 33: raftsched.v1.GetJobResponse
-	(*ListJobsRequest)(nil),         // 34: raftsched.v1.ListJobsRequest
-	(*SearchProgress)(nil),          // 35: raftsched.v1.SearchProgress
-	(*JobFilter)(nil),               // 36: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),        // 37: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),        // 38: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),       // 39: raftsched.v1.CancelJobResponse
-	(*UpdateJobRequest)(nil),        // 40: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),       // 41: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),         // 42: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 43: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 44: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 45: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),       // 46: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 47: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),    // 48: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),   // 49: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),        // 50: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),  // 51: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil), // 52: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),            // 53: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),       // 54: raftsched.v1.DeleteJobResponse
-	nil,                             // 55: raftsched.v1.Job.LabelsEntry
-	nil,                             // 56: raftsched.v1.JobFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 57: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 58: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 59: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 60: google.protobuf.FieldMask
+	(IfWaiting)(0),                  // 0: raftsched.v1.IfWaiting
+	(IfRunning)(0),                  // 1: raftsched.v1.IfRunning
+	(JitterMode)(0),                 // 2: raftsched.v1.JitterMode
+	(GapPolicy)(0),                  // 3: raftsched.v1.GapPolicy
+	(FoldPolicy)(0),                 // 4: raftsched.v1.FoldPolicy
+	(CalendarRule)(0),               // 5: raftsched.v1.CalendarRule
+	(DependencyRule)(0),             // 6: raftsched.v1.DependencyRule
+	(Backoff)(0),                    // 7: raftsched.v1.Backoff
+	(OverlapPolicy)(0),              // 8: raftsched.v1.OverlapPolicy
+	(CatchUpPolicy)(0),              // 9: raftsched.v1.CatchUpPolicy
+	(JobState)(0),                   // 10: raftsched.v1.JobState
+	(RunOutcome)(0),                 // 11: raftsched.v1.RunOutcome
+	(JobOrder)(0),                   // 12: raftsched.v1.JobOrder
+	(ScheduleMarkKind)(0),           // 13: raftsched.v1.ScheduleMarkKind
+	(*Job)(nil),                     // 14: raftsched.v1.Job
+	(*Parent)(nil),                  // 15: raftsched.v1.Parent
+	(*ChildCounts)(nil),             // 16: raftsched.v1.ChildCounts
+	(*Cron)(nil),                    // 17: raftsched.v1.Cron
+	(*CalendarUse)(nil),             // 18: raftsched.v1.CalendarUse
+	(*Interval)(nil),                // 19: raftsched.v1.Interval
+	(*Dependencies)(nil),            // 20: raftsched.v1.Dependencies
+	(*RetryPolicy)(nil),             // 21: raftsched.v1.RetryPolicy
+	(*Retention)(nil),               // 22: raftsched.v1.Retention
+	(*Run)(nil),                     // 23: raftsched.v1.Run
+	(*CreateJobRequest)(nil),        // 24: raftsched.v1.CreateJobRequest
+	(*CreateJobResponse)(nil),       // 25: raftsched.v1.CreateJobResponse
+	(*BatchCreateJobsRequest)(nil),  // 26: raftsched.v1.BatchCreateJobsRequest
+	(*BatchCreateJobsResponse)(nil), // 27: raftsched.v1.BatchCreateJobsResponse
+	(*BulkCreateJobsRequest)(nil),   // 28: raftsched.v1.BulkCreateJobsRequest
+	(*BulkCreateJobsResponse)(nil),  // 29: raftsched.v1.BulkCreateJobsResponse
+	(*CreateOutcome)(nil),           // 30: raftsched.v1.CreateOutcome
+	(*CreateError)(nil),             // 31: raftsched.v1.CreateError
+	(*ReadOptions)(nil),             // 32: raftsched.v1.ReadOptions
+	(*GetJobRequest)(nil),           // 33: raftsched.v1.GetJobRequest
+	(*JobName)(nil),                 // 34: raftsched.v1.JobName
+	(*GetJobResponse)(nil),          // 35: raftsched.v1.GetJobResponse
+	(*ListJobsRequest)(nil),         // 36: raftsched.v1.ListJobsRequest
+	(*SearchProgress)(nil),          // 37: raftsched.v1.SearchProgress
+	(*JobFilter)(nil),               // 38: raftsched.v1.JobFilter
+	(*ListJobsResponse)(nil),        // 39: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),        // 40: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),       // 41: raftsched.v1.CancelJobResponse
+	(*CancelJobsByKeyRequest)(nil),  // 42: raftsched.v1.CancelJobsByKeyRequest
+	(*CancelJobsByKeyResponse)(nil), // 43: raftsched.v1.CancelJobsByKeyResponse
+	(*UpdateJobRequest)(nil),        // 44: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),       // 45: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),         // 46: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),        // 47: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),        // 48: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),       // 49: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),       // 50: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),      // 51: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),    // 52: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),   // 53: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),        // 54: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),  // 55: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil), // 56: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),            // 57: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),       // 58: raftsched.v1.DeleteJobResponse
+	nil,                             // 59: raftsched.v1.Job.LabelsEntry
+	nil,                             // 60: raftsched.v1.JobFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 61: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 62: google.protobuf.Duration
+	(*anypb.Any)(nil),               // 63: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),   // 64: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	55,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	57,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
-	15,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
-	17,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
-	18,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	58,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	58,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
-	19,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	58,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	58,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	6,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
-	7,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
-	20,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	58,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	58,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
-	8,   // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	57,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	57,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	57,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	57,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
-	21,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
-	21,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
-	0,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	58,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	58,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
-	13,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
-	14,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
-	1,   // 27: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
-	2,   // 28: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	57,  // 29: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	57,  // 30: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
-	16,  // 31: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
-	3,   // 32: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	58,  // 33: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	57,  // 34: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	57,  // 35: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
-	4,   // 36: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	58,  // 37: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	58,  // 38: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
-	5,   // 39: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	58,  // 40: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	58,  // 41: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	57,  // 42: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
-	9,   // 43: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	57,  // 44: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	57,  // 45: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	12,  // 46: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
-	12,  // 47: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
-	12,  // 48: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
-	22,  // 49: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	28,  // 50: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	23,  // 51: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	29,  // 52: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	59,  // 53: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	32,  // 54: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	30,  // 55: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 56: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	36,  // 57: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	30,  // 58: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	10,  // 59: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	8,   // 60: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	56,  // 61: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	9,   // 62: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	12,  // 63: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	35,  // 64: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	32,  // 65: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	12,  // 66: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	12,  // 67: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	60,  // 68: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	32,  // 69: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	12,  // 70: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	32,  // 71: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	12,  // 72: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	32,  // 73: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	12,  // 74: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	32,  // 75: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	57,  // 76: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	57,  // 77: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	32,  // 78: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	12,  // 79: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	32,  // 80: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	12,  // 81: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	57,  // 82: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	57,  // 83: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	53,  // 84: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	11,  // 85: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	57,  // 86: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	57,  // 87: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	22,  // 88: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	24,  // 89: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	26,  // 90: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	31,  // 91: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	34,  // 92: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	38,  // 93: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	40,  // 94: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	42,  // 95: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	44,  // 96: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	46,  // 97: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	48,  // 98: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	50,  // 99: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	51,  // 100: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	23,  // 101: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	25,  // 102: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	27,  // 103: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	33,  // 104: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	37,  // 105: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	39,  // 106: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	41,  // 107: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	43,  // 108: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	45,  // 109: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	47,  // 110: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	49,  // 111: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	54,  // 112: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	52,  // 113: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	101, // [101:114] is the sub-list for method output_type
-	88,  // [88:101] is the sub-list for method input_type
-	88,  // [88:88] is the sub-list for extension type_name
-	88,  // [88:88] is the sub-list for extension extendee
-	0,   // [0:88] is the sub-list for field type_name
+	59,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	61,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
+	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
+	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
+	62,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	62,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
+	62,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	62,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
+	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
+	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
+	62,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	62,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
+	61,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	61,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	61,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	61,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
+	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
+	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
+	62,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	62,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
+	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
+	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
+	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
+	62,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	3,   // 30: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
+	4,   // 31: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
+	61,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	61,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	18,  // 34: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
+	5,   // 35: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
+	62,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	61,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	61,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	6,   // 39: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
+	62,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	62,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	7,   // 42: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
+	62,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	62,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	61,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	11,  // 46: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
+	61,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	61,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	14,  // 49: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
+	14,  // 50: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 51: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
+	24,  // 52: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
+	30,  // 53: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 54: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	31,  // 55: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	63,  // 56: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	34,  // 57: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	32,  // 58: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 59: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 60: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	32,  // 61: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 62: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 63: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	60,  // 64: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 65: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	14,  // 66: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	37,  // 67: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	34,  // 68: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 69: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 70: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	64,  // 71: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	34,  // 72: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 73: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	34,  // 74: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 75: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	34,  // 76: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 77: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	34,  // 78: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	61,  // 79: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	61,  // 80: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	34,  // 81: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 82: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	34,  // 83: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 84: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	61,  // 85: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	61,  // 86: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	57,  // 87: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 88: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	61,  // 89: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	61,  // 90: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	24,  // 91: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 92: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 93: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	33,  // 94: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	36,  // 95: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	40,  // 96: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	42,  // 97: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	44,  // 98: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	46,  // 99: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	48,  // 100: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	50,  // 101: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	52,  // 102: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	54,  // 103: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	55,  // 104: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	25,  // 105: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 106: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 107: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	35,  // 108: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	39,  // 109: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	41,  // 110: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	43,  // 111: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	45,  // 112: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	47,  // 113: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	49,  // 114: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	51,  // 115: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	53,  // 116: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	58,  // 117: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	56,  // 118: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	105, // [105:119] is the sub-list for method output_type
+	91,  // [91:105] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -4849,13 +5198,14 @@ func file_raftsched_v1_job_proto_init() {
 	file_raftsched_v1_job_proto_msgTypes[34].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[36].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[38].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
-			NumEnums:      12,
-			NumMessages:   45,
+			NumEnums:      14,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,7 @@ const (
 	JobService_GetJob_FullMethodName          = "/raftsched.v1.JobService/GetJob"
 	JobService_ListJobs_FullMethodName        = "/raftsched.v1.JobService/ListJobs"
 	JobService_CancelJob_FullMethodName       = "/raftsched.v1.JobService/CancelJob"
+	JobService_CancelJobsByKey_FullMethodName = "/raftsched.v1.JobService/CancelJobsByKey"
 	JobService_UpdateJob_FullMethodName       = "/raftsched.v1.JobService/UpdateJob"
 	JobService_PauseJob_FullMethodName        = "/raftsched.v1.JobService/PauseJob"
 	JobService_ResumeJob_FullMethodName       = "/raftsched.v1.JobService/ResumeJob"
@@ -57,6 +58,8 @@ type JobServiceClient interface {
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
 	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(ctx context.Context, in *CancelJobRequest, opts ...grpc.CallOption) (*CancelJobResponse, error)
+	// Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+	CancelJobsByKey(ctx context.Context, in *CancelJobsByKeyRequest, opts ...grpc.CallOption) (*CancelJobsByKeyResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(ctx context.Context, in *UpdateJobRequest, opts ...grpc.CallOption) (*UpdateJobResponse, error)
 	// Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
@@ -137,6 +140,16 @@ func (c *jobServiceClient) CancelJob(ctx context.Context, in *CancelJobRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CancelJobResponse)
 	err := c.cc.Invoke(ctx, JobService_CancelJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) CancelJobsByKey(ctx context.Context, in *CancelJobsByKeyRequest, opts ...grpc.CallOption) (*CancelJobsByKeyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelJobsByKeyResponse)
+	err := c.cc.Invoke(ctx, JobService_CancelJobsByKey_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -236,6 +249,8 @@ type JobServiceServer interface {
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
 	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error)
+	// Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+	CancelJobsByKey(context.Context, *CancelJobsByKeyRequest) (*CancelJobsByKeyResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(context.Context, *UpdateJobRequest) (*UpdateJobResponse, error)
 	// Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
@@ -279,6 +294,9 @@ func (UnimplementedJobServiceServer) ListJobs(context.Context, *ListJobsRequest)
 }
 func (UnimplementedJobServiceServer) CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelJob not implemented")
+}
+func (UnimplementedJobServiceServer) CancelJobsByKey(context.Context, *CancelJobsByKeyRequest) (*CancelJobsByKeyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelJobsByKey not implemented")
 }
 func (UnimplementedJobServiceServer) UpdateJob(context.Context, *UpdateJobRequest) (*UpdateJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateJob not implemented")
@@ -426,6 +444,24 @@ func _JobService_CancelJob_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(JobServiceServer).CancelJob(ctx, req.(*CancelJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_CancelJobsByKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelJobsByKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).CancelJobsByKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_CancelJobsByKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).CancelJobsByKey(ctx, req.(*CancelJobsByKeyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -586,6 +622,10 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CancelJob",
 			Handler:    _JobService_CancelJob_Handler,
+		},
+		{
+			MethodName: "CancelJobsByKey",
+			Handler:    _JobService_CancelJobsByKey_Handler,
 		},
 		{
 			MethodName: "UpdateJob",

@@ -77,6 +77,8 @@ type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
 	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces.
+	// From cluster level 4 on, the tenant "*" is the default: each named tenant without a limit of its own gets this
+	// concurrency, rate and burst for itself.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.
 	Concurrency uint32 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
@@ -89,8 +91,10 @@ type Limit struct {
 	// The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served.
 	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Output only. The number of current leases that count against the limit.
-	Leased        uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
+	// Output only. The number of current leases that count against the limit; 0 for the default limit.
+	Leased uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
+	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.
+	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -172,6 +176,13 @@ func (x *Limit) GetLeased() uint64 {
 		return x.Leased
 	}
 	return 0
+}
+
+func (x *Limit) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type PutLimitRequest struct {
@@ -509,7 +520,7 @@ var File_raftsched_v1_limit_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xd1\x01\n" +
+	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xeb\x01\n" +
 	"\x05Limit\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -519,7 +530,8 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\x05burst\x18\x05 \x01(\rR\x05burst\x12\x16\n" +
 	"\x06weight\x18\x06 \x01(\rR\x06weight\x12\x16\n" +
 	"\x06leased\x18\n" +
-	" \x01(\x04R\x06leased\"o\n" +
+	" \x01(\x04R\x06leased\x12\x18\n" +
+	"\awarning\x18\v \x01(\tR\awarning\"o\n" +
 	"\x0fPutLimitRequest\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\"\n" +
 	"\n" +
