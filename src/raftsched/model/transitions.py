@@ -51,11 +51,14 @@ class Event(IntEnum):
     REVOKE = auto()
     # The last child has ended after the parent's handler returned. SUCCEED or FAIL follows at once.
     CHILDREN_ENDED = auto()
+    # Before the first lease: another job with the same job key must end first, or a create has postponed the job.
+    DEFER = auto()
 
 
 EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
     (ExecutionState.PENDING, Event.LEASE): ExecutionState.LEASED,
     (ExecutionState.PENDING, Event.CANCEL): ExecutionState.CANCELLED,
+    (ExecutionState.PENDING, Event.DEFER): ExecutionState.SNOOZED,
     (ExecutionState.LEASED, Event.START): ExecutionState.RUNNING,
     (ExecutionState.LEASED, Event.LEASE_LOST): ExecutionState.PENDING,
     (ExecutionState.LEASED, Event.RELEASE): ExecutionState.PENDING,

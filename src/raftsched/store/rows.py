@@ -148,7 +148,8 @@ RETENTION = struct.Struct(">QB")
 # * EXTRA_FAILURES_IN_A_ROW: the number of dead letters since the last success, u32.
 # * EXTRA_LAST_TRIGGER: the scheduled_for_ms of the newest triggered execution, u64.
 # * EXTRA_PACED: the due_ms of the job's row in the due index, u64, if the job is catching up on missed ticks,
-#   and its least interval between two such runs has postponed that row.
+#   and its least interval between two such runs has postponed that row. Also for a job with a key that has kept its
+#   position there; see state/rules/job_keys/replacing.py.
 # * EXTRA_COMPLETED_PAUSE: paused_ms u64 of a pause that stops the overlap queue and backfill of a COMPLETED job.
 # * EXTRA_WORKFLOW: the workflow of which the job is a step, u64.
 # * EXTRA_TICK_NUMBER: the number (see the table `ticks`) of a paused job's next tick, u64.
@@ -183,6 +184,7 @@ CALENDAR = struct.Struct(">Q")
 
 # A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different request.
 # idempotency, for a create: fingerprint 16 bytes, first job u64, number of jobs u32 (consecutive ids), created_ms u64
+#   If any job was merged by its job key, the ids u64 of all jobs follow, and then for each whether it was merged u8.
 # idempotency, for a trigger: fingerprint 16 bytes, execution u64 (0: none started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")
@@ -365,6 +367,7 @@ def changed_execution(
     *,
     status: bytes | None = None,
     add_flags: int = 0,
+    scheduled_for_ms: int | None = None,
     payload_bytes: int | None = None,
     profile: int | None = None,
     failures: int | None = None,
@@ -391,6 +394,7 @@ def changed_execution(
     if suspicion is not None:
         row[EXECUTION_SUSPICION] = suspicion
     for part, number in (
+        (EXECUTION_SCHEDULED_FOR, scheduled_for_ms),
         (EXECUTION_PAYLOAD_BYTES, payload_bytes),
         (EXECUTION_PROFILE, profile),
         (EXECUTION_FAILURES, failures),

@@ -5,6 +5,7 @@ from collections.abc import Container, Mapping, Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, JobsCreated, KeyConflict
 from raftsched.state.rules.creation.checks import (
@@ -21,6 +22,8 @@ from raftsched.state.rules.creation.new_jobs import (
     write_jobs,
 )
 from raftsched.state.rules.dependencies import new_edges, workflows
+from raftsched.state.rules.job_keys.checks import checked_sends
+from raftsched.state.rules.job_keys.decision import Decision
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
@@ -35,7 +38,9 @@ def apply_create_jobs(
     replaced: Container[int] = (),
     removed: Mapping[int, int] | None = None,
 ) -> JobsCreated | KeyConflict:
-    """Creates the jobs, unless the idempotency key has been used before. Raises InvalidField or NameTaken.
+    """Creates the jobs, unless the idempotency key has been used before. A job with a job key may be merged instead.
+
+    Raises InvalidField, NameTaken or PermissionDenied.
 
     Only the Ensure command, which implements `raftsched apply`, passes the last two arguments. `replaced` has the ids
     of the jobs whose names the new jobs may take. `removed` has the final state, by job id, of upstreams that retention
@@ -43,9 +48,7 @@ def apply_create_jobs(
     """
     known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
-        if known.fingerprint == command.fingerprint:
-            return JobsCreated(known.job_ids, existed=True)
-        return KeyConflict(known.job_ids)
+        return known.result_for(command.fingerprint)
     profiles = check_profiles(command)
     for number, new in enumerate(command.schedules):
         check_schedule(context, number, new)
@@ -58,26 +61,38 @@ def apply_create_jobs(
     names = check_jobs(context, jobs, command, profiles, replaced)
     plan = new_edges.check(context, command, profiles, removed)
     workflows.check(command)
+    sends = checked_sends(context, command, jobs, profiles)
+    if sends and removed is not None:
+        raise InvalidField("cannot be part of an apply", field="job_keys")
+    decision = Decision(context, jobs, profiles, sends) if sends else None
 
-    interned = intern_profiles(context, jobs, command)
+    interned = [] if decision else intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
     if any(pending is not None and not pending.schedule.every_ms for pending in schedules):
         _note_needed_ticks(context, jobs, profiles, schedules)
-    first = write_jobs(context, jobs, interned, schedules)
+    if decision:
+        created = write_sends(context, command, jobs, decision, schedules)
+    else:
+        first = write_jobs(context, jobs, interned, schedules)
+        created = JobsCreated(range(first, first + count), existed=False)
+    job_ids = created.job_ids
     if plan is not None:
-        new_edges.write(context, plan, first)
-        outages.note_joins(context, [keys.pack_id(first + number) for number in plan.recurring_joins()])
+        new_edges.write(context, plan, job_ids)
+        outages.note_joins(context, [keys.pack_id(job_ids[number]) for number in plan.recurring_joins()])
     if command.nodes:
-        workflows.write(context, command.nodes, first)
+        workflows.write(context, command.nodes, job_ids[0])
     if names:
-        job_keys = id_columns.pack_id_range(first, count)
+        job_keys = id_columns.split_ids(id_columns.pack_ids(job_ids))
         context.names.put_many([*names], [job_keys[number] for number in names.values()])
         if any(with_prefix(context.writer, context.tables.declared, declared_keys.RETIRING)):
             for name, number in names.items():
                 overlap_links.link_by_name(context, *name, job_keys[number])
+    if decision:
+        end_jobs(context, decision)
     if command.key:
-        idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
-    return JobsCreated(range(first, first + count), existed=False)
+        known = idempotency_keys.Known(command.fingerprint, job_ids, created.merged)
+        idempotency_keys.remember(context, command.key_namespace, command.key, known)
+    return created
 
 
 def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProfiles) -> Done:

@@ -7,12 +7,15 @@ CreateJobs command for each.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
+from raftsched.state.results import CreatedEach
 from raftsched.state.rules.creation.checks import check_jobs, check_profiles
 from raftsched.state.rules.creation.columns import columns
 from raftsched.state.rules.creation.new_jobs import intern_profiles, write_jobs
 from raftsched.state.rules.dependencies import new_edges
+from raftsched.state.rules.job_keys.checks import checked_sends
+from raftsched.state.rules.job_keys.decision import Decision
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.requests.idempotency_keys import Known
 from raftsched.store import id_columns, keys
@@ -21,8 +24,8 @@ from raftsched.store import id_columns, keys
 def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) -> CreatedEach:
     """Creates each job whose idempotency key is new.
 
-    Raises InvalidField for the whole batch if any job is invalid. The proposer can then send the jobs singly, so that
-    only the invalid request fails.
+    Raises InvalidField or PermissionDenied for the whole batch if any job is refused. The proposer can then send the
+    jobs singly, so that only that request fails.
     """
     create = command.create
     count = len(create.jobs)
@@ -41,6 +44,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     check_jobs(context, jobs, create, profiles)
     if new_edges.check(context, create, profiles) is not None:
         raise InvalidField("must contain only jobs without upstreams", field="create")
+    sends = checked_sends(context, create, jobs, profiles)
 
     request_keys = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)
@@ -52,20 +56,26 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             new.setdefault(key, number)
     if new:
         made = jobs.some([*new.values()])
-        first = write_jobs(context, made, intern_profiles(context, made, create), [])
-        digests = [fingerprints[number] for number in new.values()]
-        idempotency_keys.remember_each(context, [*new], digests, first)
-        known.update(
-            (key, Known(digest, range(job, job + 1)))
-            for job, (key, digest) in enumerate(zip(new, digests, strict=True), first)
-        )
+        if sends:
+            decision = Decision(context, made, profiles, [sends[number] for number in new.values()])
+            job_ids, merged = write_sends(context, create, made, decision, []).job_ids, decision.merged
+            end_jobs(context, decision)
+        else:
+            first = write_jobs(context, made, intern_profiles(context, made, create), [])
+            job_ids, merged = range(first, first + len(new)), [False] * len(new)
+        requests = [
+            Known(fingerprints[number], [job], [True])
+            if is_merged
+            else Known(fingerprints[number], range(job, job + 1))
+            for number, job, is_merged in zip(new.values(), job_ids, merged, strict=True)
+        ]
+        idempotency_keys.remember_each(context, [*new], requests)
+        known.update(zip(new, requests, strict=True))
     if not context.is_own:
         return CreatedEach(())
     return CreatedEach(
         [
-            JobsCreated(known[key].job_ids, existed=new.get(key) != number)
-            if known[key].fingerprint == fingerprint
-            else KeyConflict(known[key].job_ids)
+            known[key].result_for(fingerprint, existed=new.get(key) != number)
             for number, (key, fingerprint) in enumerate(zip(request_keys, fingerprints, strict=True))
         ]
     )

@@ -15,12 +15,13 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, replaying
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, key_rows
 from raftsched.v1 import event_pb2, execution_pb2
 
 _MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
@@ -38,6 +39,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     )
     for position, execution_key in enumerate(asked):
         _check(context, position, execution_key, found, job_rows)
+    _check_job_keys(context, asked, found)
     replays: dict[bytes, int] = {}
     for execution_key in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[execution_key])
@@ -110,6 +112,23 @@ def _check(
         )
 
 
+def _check_job_keys(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> None:
+    """Raises IllegalTransition unless each new replay of a job with a key finds the key's waiting place free."""
+    taken: dict[bytes, bytes] = {}
+    for position, execution_key in enumerate(asked):
+        execution_row = found[execution_key]
+        digest = key_rows.of_job(context.writer, execution_row[rows.EXECUTION_JOB]).digest
+        if not digest or any(execution_row[rows.EXECUTION_REPLAYED_AS]):
+            continue
+        field, execution = f"execution_ids[{position}]", str(keys.unpack_id(execution_key))
+        if waiting := places.waiting_job(context, digest):
+            problem = f"job {waiting} has the same job key and waits to run; cancel it, or discard this dead letter"
+            raise IllegalTransition(problem, field=field, execution=execution)
+        if taken.setdefault(digest, execution_key) != execution_key:
+            problem = "another dead letter of this request has the same job key; replay only one of them"
+            raise IllegalTransition(problem, field=field, execution=execution)
+
+
 def _start_replay(
     context: ApplyContext,
     execution_key: bytes,
@@ -136,6 +155,7 @@ def _start_replay(
     new_key, job_rows[job_key] = started.execution_key, started.job_row
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
+    places.on_replayed(context, job_key)
     replaying.on_replayed(context, old, keys.unpack_id(execution_key), keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 

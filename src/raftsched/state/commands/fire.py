@@ -17,6 +17,7 @@ from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.firing.fire_plan import FirePlan
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, keys, rows
@@ -89,7 +90,8 @@ def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) ->
     )
     context.state.executions += len(batch)
     context.executions.append(batch)
-    make_ready(context, batch)
+    if admitted := places.admit(context, batch):
+        make_ready(context, admitted)
     heads.records["last_execution"][starting] = batch.ids
     if arrays.any_true(plan.needs_tracking):
         _track(context, batch.where(plan.needs_tracking[starting]))

@@ -11,6 +11,7 @@ from raftsched.state.results import Retried
 from raftsched.state.rules.executions import retries, unfinished
 from raftsched.state.rules.executions.transitions import RETRY
 from raftsched.state.rules.executions.unfinished import Execution
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import idempotency_keys
@@ -68,19 +69,21 @@ def _waiting_execution(context: ApplyContext, execution: int) -> Execution:
         raise NoRetryWaiting(
             f"Execution {execution} {_NOT_WAITING_REASON[state]}.", execution_id=str(execution), state=state.name
         )
-    if _is_suspended(context, execution_key, execution_row):
+    if awaited := _awaited(context, execution_key, execution_row):
         raise NoRetryWaiting(
-            f"Execution {execution} waits for its children or for a signal.",
-            execution_id=str(execution),
-            state=state.name,
+            f"Execution {execution} waits for {awaited}.", execution_id=str(execution), state=state.name
         )
     return execution_key, execution_row
 
 
-def _is_suspended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
+def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> str:
+    """Returns what a FAILED or SNOOZED execution waits for; empty if that is only its retry."""
+    if places.is_deferred(execution_row):
+        return "its scheduled time, or for another job with its job key"
     _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     is_snoozed = execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED
-    return is_snoozed and families.wait_under(context.writer, keys.unpack_id(execution_key), token) is not None
+    is_suspended = is_snoozed and families.wait_under(context.writer, keys.unpack_id(execution_key), token) is not None
+    return "its children or for a signal" if is_suspended else ""
 
 
 def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
@@ -91,7 +94,7 @@ def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool
     if waiting := [
         (key, execution_row)
         for key, execution_row in found
-        if execution_row[rows.EXECUTION_STATUS] in RETRY and not _is_suspended(context, key, execution_row)
+        if execution_row[rows.EXECUTION_STATUS] in RETRY and not _awaited(context, key, execution_row)
     ]:
         return waiting
     if has_more:

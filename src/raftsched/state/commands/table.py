@@ -36,6 +36,7 @@ from raftsched.state.commands.dead_letters import apply_discard_dead_letters, ap
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
 from raftsched.state.commands.fire import apply_fire
+from raftsched.state.commands.job_keys import apply_cancel_jobs_by_key
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
@@ -71,6 +72,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, progress, signals, spawning, waiting
 from raftsched.state.rules.dependencies import work_queue
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
@@ -160,6 +162,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "spawn_children": spawning.apply_spawn_children,
         "check_wait": waiting.apply_check_wait,
         "cancel_children": cancelling.apply_cancel_children,
+        "cancel_jobs_by_key": apply_cancel_jobs_by_key,
         "signal_job": signals.apply_signal_job,
         "restrict_session": apply_restrict_session,
         "lease": apply_lease,
@@ -176,6 +179,7 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     progress.on_executions_ended,
     pause_on_failures,
     work_queue.on_executions_ended,
+    places.on_executions_ended,
     overlap.on_executions_ended,
     event_counters.on_executions_ended,
     retirement.on_executions_ended,

@@ -49,6 +49,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         )
     if families.range_of(context.writer, command.job):
         raise JobStateForbids("a child job runs once, and cannot be triggered", job=str(command.job))
+    if context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
+        raise JobStateForbids("a job with a key cannot be triggered; send it again", job=str(command.job))
     retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))

@@ -200,7 +200,9 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
             job=str(command.job),
         )
     before = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    for name in ("namespace", "dependency_rule"):
+    if before.has_key and (recurs or gets_name or before.handler != message.handler):
+        raise JobStateForbids("a job with a key runs once, has no name, and keeps its handler", job=str(command.job))
+    for name in ("namespace", "dependency_rule", "has_key"):
         if getattr(before, name) != getattr(message, name):
             raise InvalidField("cannot be changed", field=name)
     if command.changes_schedule and state == rows.JOB_COMPLETED and not command.changes_name:

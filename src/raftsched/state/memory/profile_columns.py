@@ -46,6 +46,7 @@ class Traits:
     retention_age_ms: int
     retention_executions: int
     depends: bool
+    has_key: bool
     skips_overlap: bool
     fires_latest_only: bool
     fires_in_batches: bool

@@ -55,6 +55,8 @@ class Profile:
     retention_executions: int
     # Whether the jobs have upstreams.
     depends: bool
+    # Whether the jobs have job keys.
+    has_key: bool
     skips_overlap: bool
     fires_latest_only: bool
     catch_up_interval_ms: int
@@ -146,6 +148,7 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "retention_age_ms": message.retention_age_ms,
         "retention_executions": message.retention_executions,
         "depends": message.dependency_rule != 0,
+        "has_key": message.has_key,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
         "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
         "catch_up_interval_ms": message.catch_up_interval_ms,

@@ -170,7 +170,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     wait = _wait(view, job) if profile.dependency_rule else None
     workflow = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
     shared_bytes = profile.ByteSize() + (schedule.ByteSize() if schedule is not None else 0)
-    _, sends, key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
+    key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
     return JobRecord(
         job,
         row,
@@ -186,8 +186,8 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
         last_execution_row=last_execution_row(view, job_row),
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
-        key=key,
-        sends=sends,
+        key=key.text,
+        sends=key.sends,
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )

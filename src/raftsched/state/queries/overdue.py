@@ -116,7 +116,7 @@ class OverdueSearch:
             if kind == alert_pb2.ALERT_KIND_RUNS_TOO_LONG:
                 if execution.status in _LEASED_STATES:
                     yield Since(execution.leased_ms, number)
-            elif execution.status == ExecutionState.PENDING and not execution.attempt:
+            elif execution.status in (ExecutionState.PENDING, ExecutionState.SNOOZED) and not execution.attempt:
                 yield Since(job_history.due_ms(self._catalog, execution), number)
 
     def _candidates(self, known: Since | None) -> Iterator[tuple[int, rows.ExecutionRow]]:

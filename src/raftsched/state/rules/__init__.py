@@ -6,11 +6,12 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `alerts`: raising and resolving alerts.
 * `requests`: idempotency keys and request ids.
 * `children`: spawning child jobs, and waiting for them or for signals.
-* `creation`: validating and writing new jobs.
 * `retention`: deleting executions and jobs.
 * `replacement`: replacing and pruning jobs and workflows.
 * `stopping`: pausing a job, cancelling it, or ending its schedule.
 * `firing`: turning due jobs and backfills into executions.
+* `job_keys`: merging creates that have the same job key, and running its jobs one at a time.
+* `creation`: validating and writing new jobs.
 * `dependencies`: starting jobs when their upstreams finish.
 * `occurrences`: catch-up, overlap, start deadlines and skips.
 * `executions`: leases, attempts, retries and dead letters.

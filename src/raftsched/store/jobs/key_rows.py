@@ -1,29 +1,34 @@
 """The stored form of job keys. state/rules/job_keys/ has their rules.
 
-    job_keys: digest of (namespace, handler, key), 16 bytes -> the key's one or two unfinished jobs u64, in running order
-    extras, EXTRA_KEY: that digest | sends u64 | the key utf-8
+    job_keys: digest of (namespace, handler, key), 16 bytes -> its one or two unfinished jobs u64, in running order
+    extras, EXTRA_KEY: that digest | sends u64 | sent_ms u64 | the key utf-8
 
 The first row is deleted when its last job ends. The second is deleted with its job.
 """
 
 import struct
+from collections.abc import Iterable
+from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
 from raftsched.store import keys
-from raftsched.store.environment import Reader
+from raftsched.store.environment import Reader, Reads
 
 DIGEST_BYTES = 16
-_HEAD = struct.Struct(f">{DIGEST_BYTES}sQ")
+_HEAD = struct.Struct(f">{DIGEST_BYTES}sQQ")
 
 
 class KeyOfJob(NamedTuple):
     digest: bytes = b""
     # The number of creates that the job stands for.
     sends: int = 0
+    # When the job got its present values from a create.
+    sent_ms: int = 0
     text: str = ""
 
 
+@lru_cache(maxsize=1_024)
 def scope(namespace: str, handler: str) -> bytes:
     """Returns the part of a digest's input that all keys of one handler share."""
     return keys.digest_key((namespace.encode(), handler.encode()))
@@ -33,8 +38,8 @@ def digest(of_scope: bytes, text: str) -> bytes:
     return blake2b(of_scope + text.encode(), digest_size=DIGEST_BYTES).digest()
 
 
-def pack(key_digest: bytes, sends: int, text: str) -> bytes:
-    return _HEAD.pack(key_digest, sends) + text.encode()
+def pack(key_digest: bytes, sends: int, sent_ms: int, text: str) -> bytes:
+    return _HEAD.pack(key_digest, sends, sent_ms) + text.encode()
 
 
 def of_job(reader: Reader, job_key: bytes) -> KeyOfJob:
@@ -42,8 +47,14 @@ def of_job(reader: Reader, job_key: bytes) -> KeyOfJob:
     value = reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_KEY))
     if value is None:
         return KeyOfJob()
-    key_digest, sends = _HEAD.unpack_from(value)
-    return KeyOfJob(key_digest, sends, value[_HEAD.size :].decode())
+    key_digest, sends, sent_ms = _HEAD.unpack_from(value)
+    return KeyOfJob(key_digest, sends, sent_ms, value[_HEAD.size :].decode())
+
+
+def digests_of(reads: Reads, job_keys: Iterable[bytes]) -> list[bytes]:
+    """Returns the key's digest for each of the jobs that has a key."""
+    found = reads.get_many(reads.tables.extras, [keys.extra(job_key, keys.EXTRA_KEY) for job_key in job_keys])
+    return [value[:DIGEST_BYTES] for _, value in found]
 
 
 def job_ahead(reader: Reader, job: int) -> int:

@@ -19,6 +19,7 @@ from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.any_order import QUEUES, AnyOrder
 from tests.unit.state.support.applications import drawn_application
+from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import CANCELLED, DEAD_LETTER, SUCCEEDED, create_command, profile
 
 _OF_SCHEDULE = 0
@@ -150,6 +151,14 @@ class AnyCommand(AnyOrder):
     @rule(options=POLICIES)
     def intern_profiles(self, options: dict[str, object]) -> None:
         self.node.want(Done, command_pb2.InternProfiles(profiles=create_command(**as_profile(options)).profiles))
+
+    @precondition(lambda self: self.node.machine.level > 3)
+    @rule(options=POLICIES, texts=st.text("xy", max_size=3), if_waiting=st.integers(1, 2), if_running=st.integers(1, 3))
+    def send_or_cancel_by_key(self, options: dict[str, Any], texts: str, if_waiting: int, if_running: int) -> None:
+        send = send_command(
+            texts, due_ms=self.node.now_ms, if_waiting=if_waiting, if_running=if_running, **as_profile(options)
+        )
+        self.node.do(send if texts else command_pb2.CancelJobsByKey(namespace="default", handler="h", key="x"))
 
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:

@@ -21,6 +21,7 @@ from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2, job_pb2, limit_pb2
 from tests.unit.state.support import backfills, calendars
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.graphs import graph_command
+from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import (
     ALL_SHARDS,
     MINUTE_MS,
@@ -52,6 +53,7 @@ def grow(directory: Path, size: int) -> dict[str, Any]:
         job = _add_history(node, size)
         _add_resources(node, size, job)
         _add_families(node, size)
+        _add_job_keys(node, size)
         _add_backlog(node, size)
         examples = _examples(node, job)
         node.machine.commit()
@@ -117,6 +119,15 @@ def _add_families(node: Node, size: int) -> None:
         node.tick()
 
 
+def _add_job_keys(node: Node, size: int) -> None:
+    """Adds keys, each with a job that has begun and a job behind it."""
+    session = node.open_session("keyed", ttl_ms=HOUR_MS)
+    for number in range(size):
+        send = send_command([f"n{number}"], queue="keyed")
+        fire = command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)
+        _do(node, send, fire, command_pb2.Lease(session=session, queues=["keyed"], limit=1), send)
+
+
 def _spawn(execution: int, token: int, key: str = "") -> command_pb2.SpawnChildren:
     create = create_command(due_ms=START_MS + DAY_MS)
     return command_pb2.SpawnChildren(execution=execution, token=token, key=key, upload=1, create=create, last=True)
@@ -176,7 +187,12 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     dead_letters = {"executions": id_columns.pack_ids(dead.executions)}
     special: dict[str, Any] = {
         "create_jobs": create_command(2, names="ab", key="new", ticks_ms=_TICKS_MS, expression="@daily", tenant="new"),
-        "create_each": command_pb2.CreateEach(create=create_command(), keys=bytes(32), fingerprints=bytes(16)),
+        "create_each": command_pb2.CreateEach(
+            create=send_command([_NAME, "new"], if_running=job_pb2.IF_RUNNING_REPLACE),
+            keys=bytes(range(64)),
+            fingerprints=bytes(32),
+        ),
+        "cancel_jobs_by_key": {"handler": "h", "key": _NAME, "queues": []},
         "update_job": update(node, plain, priority=7, payload=b"other"),
         "ensure": _deployment(node, ["new"])[0],
         "create_backfill": backfills.create(node, plain, backfills.earlier(_LIMIT)),

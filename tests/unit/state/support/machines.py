@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
 from raftsched.model.suspicion import is_suspect
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.results import (
     Acknowledged,
@@ -25,8 +25,9 @@ from raftsched.state.results import (
 from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
+from raftsched.store.executions.families import NEVER_MS
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, key_rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
@@ -352,6 +353,7 @@ class Node:
         check_index(self.machine.view())
         check_queue_stats(self.machine)
         self._check_due(jobs, executions)
+        self._check_job_keys(jobs, executions)
         self._check_ready(executions)
         self._check_leases(executions)
         self._check_limits(executions)
@@ -412,6 +414,23 @@ class Node:
         assert awaiting == {
             (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
         }
+
+    def _check_job_keys(self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow]) -> None:
+        view, listed, behind = self.machine.view(), [], set()
+        for digest, value in self.table("job_keys"):
+            listed += (own := id_columns.unpack_ids(value))
+            assert {key_rows.of_job(view, keys.pack_id(job)).digest for job in own} == {digest}
+            if len(own) > 1:
+                first, second = (jobs[job].last_execution for job in own)
+                assert executions[first].token
+                behind.add(second)
+        assert behind - {0} == {
+            number for number, row in executions.items() if row.changed_ms == NEVER_MS and not row.token
+        }
+        unfinished = [row.job for row in executions.values() if row.status not in TERMINAL and row.job in jobs]
+        unfinished += [job for job, row in jobs.items() if row.state in (rows.JOB_WAITING, rows.JOB_PAUSED)]
+        keyed = {one for one in {row.profile for row in jobs.values()} if self.machine.profile(one).has_key}
+        assert sorted(listed) == sorted(job for job in unfinished if jobs[job].profile in keyed)
 
     def _check_ready(self, executions: dict[int, rows.ExecutionRow]) -> None:
         ready: list[int] = []

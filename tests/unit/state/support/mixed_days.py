@@ -19,6 +19,7 @@ from raftsched.state.results import Leased
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.support.any_command import RULES, as_profile
+from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, profile
 from tests.unit.state.support.updates import update
 
@@ -73,6 +74,7 @@ class MixedDay:
         usual = (self.create, self.change, self.update, self.open, self.crash, self.renew, self.sweep, self.extend)
         frequent = (self.wait, self.fire, self.tick, self.lease, self.report)
         actions: list[Callable[[], None]] = [self.rise, self.jump, self.replace_ticks, *rare, *usual * 2, *frequent * 5]
+        actions += [self.send] * 5 if self.node.machine.level >= levels.LEVEL_4 else []
         # Each run weights the actions differently.
         weights = [self.pick(0, 1, 1, 3) for _ in actions]
         self.create()
@@ -116,6 +118,18 @@ class MixedDay:
         timing = self.timing()
         self.node.do(create_command(self.pick(1, 12) if len(timing) == 1 else 1, **timing, **self.settings()))
 
+    def send(self) -> None:
+        send = send_command(
+            self.random.choices("xy", k=self.pick(1, 3)),
+            if_waiting=self.pick(*job_pb2.IfWaiting.values()),
+            if_running=self.pick(*job_pb2.IfRunning.values()),
+            max_delay_ms=self.pick(None, 40_000),
+            due_ms=self.node.now_ms + self.pick(0, 0, 3_000, -30_000),
+            **self.settings() | {"handler": "h"},
+        )
+        send.delayed.extend(range(len(send.jobs)))
+        self.node.do(self.pick(*[send] * 9, command_pb2.CancelJobsByKey(namespace="default", handler="h", key="x")))
+
     def create_workflow(self) -> None:
         command = create_command(2, **self.timing(), queue="a")
         dependent = profile(dependency_rule=self.pick(*RULES), queue="b", handler=self.pick(*HANDLERS))
@@ -142,11 +156,10 @@ class MixedDay:
 
     def update(self) -> None:
         if job := self.some_job():
-            rule = self.node.machine.profile(self.node.job(job).profile).dependency_rule
+            before = self.node.machine.profile(self.node.job(job).profile)
+            fixed = {"dependency_rule": before.dependency_rule, "has_key": before.has_key}
             timing = self.pick({}, self.timing())
-            self.node.do(
-                update(self.node, job, reschedule=bool(timing), dependency_rule=rule, **timing, **self.settings())
-            )
+            self.node.do(update(self.node, job, reschedule=bool(timing), **fixed, **timing, **self.settings()))
 
     def backfill(self) -> None:
         if job := self.some_job():

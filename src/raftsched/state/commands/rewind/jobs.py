@@ -14,10 +14,11 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_versions import calendar_keys
 from raftsched.state.rules.creation.checks import current_job_of_name
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.job_keys import places, replacing
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.jobs import job_table, key_rows, retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
 # A `run_at` this close to the creation time is taken to mean "now". Such a time comes from the clock of the node that
@@ -48,6 +49,8 @@ def _cut_table(context: ApplyContext, schedule: Schedule) -> None:
 def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Repairs one job of any kind. Returns True if the job needs another call."""
     state = job_row[rows.JOB_STATE]
+    if state == rows.JOB_FIRED and context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
+        _repair_deferred(context, job_key, job_row)
     if state in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         return False
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
@@ -62,20 +65,41 @@ def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Moves a one-off job back if its time was relative ("now", or a delay). An absolute `run_at` stays."""
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
-    excess_ms = context.rewind.excess_ms(created_ms, context.now_ms)
+    # A job with a key may have got its time from a later create.
+    key = key_rows.of_job(context.writer, job_key)
+    asked_ms = key.sent_ms or created_ms
+    excess_ms = context.rewind.excess_ms(asked_ms, context.now_ms)
     if not excess_ms:
         return
+    if key.digest:
+        value = key_rows.pack(*key._replace(sent_ms=max(0, asked_ms - excess_ms)))
+        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_KEY), value)
     run_at_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
     is_delayed = _extra(context, job_key, keys.EXTRA_DELAYED) == run_at_ms
-    if is_delayed or run_at_ms <= created_ms + _NOW_WITHIN_MS:
+    if is_delayed or run_at_ms <= asked_ms + _NOW_WITHIN_MS:
         run_at_ms = max(min(run_at_ms, context.now_ms), run_at_ms - excess_ms)
     if is_delayed:
         context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(run_at_ms))
-    moved = rows.changed_job(job_row, scheduled_for_ms=run_at_ms, created_ms=max(0, created_ms - excess_ms))
+    created_ms = max(0, created_ms - context.rewind.excess_ms(created_ms, context.now_ms))
+    moved = rows.changed_job(job_row, scheduled_for_ms=run_at_ms, created_ms=created_ms)
     job_table.put(context.writer, job_key, moved)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)
         due_entry.put(context, job_key, moved)
+
+
+def _repair_deferred(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Repairs a job whose execution is deferred by its job key, like a one-off that has not fired."""
+    execution_key, execution_row = places.newest_execution(context, job_key)
+    if not execution_row or not places.is_deferred(execution_row):
+        return
+    moved = execution_row
+    # A replay keeps the scheduled time of its dead letter, and does not wait for it.
+    if not rows.cause_of(execution_row):
+        _repair_one_off(context, job_key, job_row)
+        (job_row,) = job_table.get_all(context.writer, [job_key])
+        moved = rows.changed_execution(moved, scheduled_for_ms=rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    replacing.move_execution(context, execution_key, execution_row, moved)
 
 
 def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:

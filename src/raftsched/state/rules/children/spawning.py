@@ -79,6 +79,8 @@ def _check_page(context: ApplyContext, create: command_pb2.CreateJobs, parent_ro
     profiles = check_profiles(create)
     if create.schedules or any(jobs.names) or any(profile.dependency_rule for profile in profiles):
         raise InvalidField("a child cannot have a name, a recurring schedule or dependencies", field="jobs")
+    if any(profile.has_key for profile in profiles):
+        raise InvalidField("a child cannot have a job key", field="jobs")
     namespace = context.catalog.profile(parent_row[rows.EXECUTION_PROFILE]).message.namespace
     if any(profile.namespace != namespace for profile in profiles):
         raise InvalidField(f"a child must be in its parent's namespace, {namespace!r}", field="jobs")

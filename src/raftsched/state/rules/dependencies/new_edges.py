@@ -107,17 +107,17 @@ def check(
     return Plan(rules, outside, inside, recurring, upstreams)
 
 
-def write(context: ApplyContext, plan: Plan, first: int) -> None:
+def write(context: ApplyContext, plan: Plan, job_ids: Sequence[int]) -> None:
     """Writes the edges, each job's Wait row (its rule and upstreams), and the outcomes of finished upstreams.
 
-    `first` is the id of the command's first job.
+    `job_ids` has the id of each job of the command.
     """
     writer, tables = context.writer, context.tables
     edges: list[bytes] = []
     waits: list[tuple[bytes, bytes]] = []
     met = []
     positions = {position for of_job in plan.inside.values() for position in of_job}
-    job_keys = id_columns.pack_id_range(first, 1 + max(positions.union(plan.rules)))
+    job_keys = id_columns.split_ids(id_columns.pack_ids(job_ids))
     outside = {key for of_job in plan.outside.values() for key in of_job}
     recurring = outside & plan.upstreams.recurring | {job_keys[position] for position in positions & plan.recurring}
     once = (outside | {job_keys[position] for position in positions}) - recurring
@@ -136,7 +136,7 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
                 counts.count(outcome.ended, 1)
                 waits.append((job_key + keys.NO_INSTANCE + upstream, outcome.pack()))
             waits.append((job_key + keys.NO_INSTANCE, counts.pack()))
-            met.append(Work(WorkKind.EVALUATE, first + number))
+            met.append(Work(WorkKind.EVALUATE, job_ids[number]))
     waits.sort()
     writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
     writer.put_same(tables.edges, sorted(edges), b"")

@@ -26,7 +26,9 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
     if not arrays.all_true(is_in(waiting, RETRY)):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
     # Clear the time of the retry. It is the first field of the *tail*, the optional end of an execution's row.
-    tails = {execution: keys.pack_id(0) + tail[keys.ID_BYTES :] for execution, tail in waiting.tails.items()}
+    # A tail implies an earlier attempt, so an execution that was only deferred by its job key loses its tail.
+    attempted = waiting.where(waiting["token"] != 0)
+    tails = {execution: keys.pack_id(0) + tail[keys.ID_BYTES :] for execution, tail in attempted.tails.items()}
     pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
     context.executions.write(pending)
     make_ready(context, pending)

@@ -22,16 +22,22 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     status = execution_row[_STATUS]
     execution = keys.unpack_id(execution_key)
     ended_ms = None
-    if status == ExecutionState.PENDING:
-        leave_ready(context, execution_key, execution_row)
-    elif status in RETRY:
-        retries.leave_backoff(context, execution_key, execution_row)
+    if status == ExecutionState.PENDING or status in RETRY:
+        leave_waiting(context, execution_key, execution_row)
     else:
         lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
         session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
         context.effects.leases_ended.append(LeaseEnded(session, token, [execution], reason))
         ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
     end_as_revoked(context, execution_key, execution_row, ended_ms)
+
+
+def leave_waiting(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Takes an unfinished execution that is not leased out of its ready queue or the due index."""
+    if execution_row[_STATUS] == ExecutionState.PENDING:
+        leave_ready(context, execution_key, execution_row)
+    else:
+        retries.leave_backoff(context, execution_key, execution_row)
 
 
 def leave_ready(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

@@ -63,6 +63,7 @@ SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
 # The event DEAD_LETTER comes after the last attempt, or while the execution waits in the ready queue.
 DEAD_LETTER = _steps(BEGAN_AND_FAILED_PERMANENTLY, FAILED_PERMANENTLY, (Event.DEAD_LETTER,))
 RETRY = _steps((Event.RETRY_DUE,))
+DEFER = _steps((Event.DEFER,))
 LOSE = _steps((Event.LEASE_LOST,))
 RELEASE = _steps((Event.RELEASE,))
 CANCEL = _steps((Event.CANCEL,))

@@ -12,6 +12,7 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import leave_ready
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.occurrences import (
     catch_up,
     completion,
@@ -64,6 +65,7 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
         fired += 1
         job_row = job_table.get_all(context.writer, [job_key])[0]
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
         label = job_row[rows.JOB_SCHEDULE]
         if label == rows.NO_SCHEDULE:
             _fire_one_off(context, profile, job_key, job_row)
@@ -81,6 +83,8 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
         # The overlap policy is ignored: a one-off has only this occurrence, so it runs even while a triggered execution
         # is unfinished. The batch path does the same.
         overlap.start(context, job_key, job_row, scheduled_for_ms, OF_SCHEDULE, ignore_overlap=True)
+        if profile.has_key:
+            places.admit_one(context, job_key)
         return
     # A one-off's state derives from its execution, so even a skipped one-off gets an execution, which is cancelled at
     # once.
@@ -93,7 +97,6 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
 def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
-    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
     if _has_reached_max_runs(context, profile, job_key):
         completion.complete(context, job_key, job_row)
         return

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
+from raftsched.state.rules.executions.revoke import end_as_revoked, leave_waiting
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
@@ -35,6 +35,13 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
         key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
         context.writer.put(context.tables.deadlines, key, b"")
+
+
+def unwatch(context: ApplyContext, settings: Profile, execution_key: bytes, scheduled_for_ms: int) -> None:
+    if settings.start_deadline_ms:
+        deadline_ms = scheduled_for_ms + settings.start_deadline_ms
+        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
+        context.writer.delete(context.tables.deadlines, key)
 
 
 def watch_again(context: ApplyContext, released: ExecutionBatch) -> None:
@@ -79,7 +86,7 @@ def without_expired(
     """
     kept = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        if _has_expired(context, execution_row):
+        if has_expired(context, execution_row):
             skip(context, execution_key, execution_row)
         else:
             kept.append((execution_key, execution_row))
@@ -97,10 +104,10 @@ def on_deadline(context: ApplyContext, deadline: bytes) -> None:
     execution_row = context.executions.get(key)
     if (
         execution_row is not None
-        and execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
-        and _has_expired(context, execution_row)
+        and execution_row[rows.EXECUTION_STATUS] in (ExecutionState.PENDING, ExecutionState.SNOOZED)
+        and has_expired(context, execution_row)
     ):
-        leave_ready(context, key, execution_row)
+        leave_waiting(context, key, execution_row)
         skip(context, key, execution_row)
 
 
@@ -118,7 +125,7 @@ def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
         record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
 
 
-def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
+def has_expired(context: ApplyContext, execution_row: bytes) -> bool:
     settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     scheduled_for_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
     has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import timed_keys
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 
 FINGERPRINT_BYTES = 16
@@ -22,40 +23,46 @@ class Known:
     """The fingerprint of the first request under a key, and the ids of the jobs that it created."""
 
     fingerprint: bytes
-    job_ids: range
+    job_ids: Sequence[int]
+    # See JobsCreated.merged. If it is empty, the ids are consecutive.
+    merged: Sequence[bool] = ()
+
+    def result_for(self, fingerprint: bytes, *, existed: bool = True) -> JobsCreated | KeyConflict:
+        if fingerprint != self.fingerprint:
+            return KeyConflict(self.job_ids)
+        return JobsCreated(self.job_ids, existed, self.merged)
+
+    def pack(self, now_ms: int) -> bytes:
+        head = rows.IDEMPOTENCY.pack(self.fingerprint, self.job_ids[0], len(self.job_ids), now_ms)
+        return head + id_columns.pack_ids(self.job_ids) + bytes(self.merged) if self.merged else head
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "Known":
+        fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack_from(value)
+        if tail := value[rows.IDEMPOTENCY.size :]:
+            return cls(fingerprint, [*id_columns.unpack_ids(tail[:-count])], [*map(bool, tail[-count:])])
+        return cls(fingerprint, range(first, first + count))
 
 
 def find(context: ApplyContext, namespace: str, key: str) -> Known | None:
     """Returns the request that first used this key, or None."""
     value = context.writer.get(context.tables.idempotency, keys.idempotency(namespace, key))
-    if value is None:
-        return None
-    fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack(value)
-    return Known(fingerprint, range(first, first + count))
+    return Known.unpack(value) if value is not None else None
 
 
-def remember(context: ApplyContext, namespace: str, key: str, fingerprint: bytes, first: int, count: int) -> None:
-    """Records that the `count` jobs from the id `first` on were created under this key."""
-    value = rows.IDEMPOTENCY.pack(fingerprint, first, count, context.now_ms)
-    put(context, keys.idempotency(namespace, key), value)
+def remember(context: ApplyContext, namespace: str, key: str, known: Known) -> None:
+    put(context, keys.idempotency(namespace, key), known.pack(context.now_ms))
 
 
 def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
     """Looks up many keys, each encoded by `keys.idempotency`. Unused keys are absent from the result."""
-    found = {}
-    for key, value in context.writer.get_many(context.tables.idempotency, wanted):
-        fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack(value)
-        found[key] = Known(fingerprint, range(first, first + count))
-    return found
+    return {key: Known.unpack(value) for key, value in context.writer.get_many(context.tables.idempotency, wanted)}
 
 
-def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
-    """Records one created job for each key in `own`. The keys are encoded by `keys.idempotency`.
-
-    The jobs have consecutive ids, starting at `first`.
-    """
+def remember_each(context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known]) -> None:
+    """Records one request for each key in `own`. The keys are encoded by `keys.idempotency`."""
     now_ms = context.now_ms
-    values = [rows.IDEMPOTENCY.pack(one, job, 1, now_ms) for job, one in enumerate(fingerprints, first)]
+    values = [one.pack(now_ms) for one in requests]
     context.writer.put_many(context.tables.idempotency, own, values)
     context.writer.put_same(context.tables.idempotency, [keys.idempotency_time(now_ms, key) for key in own], b"")
 
@@ -63,7 +70,7 @@ def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Seq
 def first_used_ms(view: View, namespace: str, key: str) -> int | None:
     """Returns the replicated time at which jobs were created under this key, or None if the key is unused."""
     value = view.get(view.tables.idempotency, keys.idempotency(namespace, key))
-    return rows.IDEMPOTENCY.unpack(value)[3] if value is not None else None
+    return rows.IDEMPOTENCY.unpack_from(value)[3] if value is not None else None
 
 
 def put(context: ApplyContext, key: bytes, value: bytes) -> None:

@@ -18,6 +18,7 @@ from raftsched.state.rules.executions import completions, gaps, lease_blocks, un
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import catch_up, outages, overlap, predecessor_runs, skipped
 from raftsched.store import keys, rows
@@ -86,6 +87,8 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     context.state.jobs_cancelled += 1
     if not job.last_execution and (siblings := families.range_of(context.writer, number)):
         families.add_counts(context.writer, siblings, failed=1)
+    if not job.last_execution and context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
+        places.leave(context, [job_key])
     expiry.wake(context, number)
     if newest == keys.NO_EXECUTION and context.level >= levels.LEVEL_4:
         expiry.check_job_at_age(context, job_key, job_row, context.now_ms)

@@ -1,0 +1,105 @@
+"""Carries out the sends of a create command that has job keys, and applies CancelJobsByKey. See rules/job_keys/."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.state.commands.pause import resume_job
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import JobsCancelled, JobsCreated
+from raftsched.state.rules.creation.columns import JobColumns
+from raftsched.state.rules.creation.new_jobs import InternedSchedule, intern_profiles, write_jobs
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions.revoke import leave_waiting, revoke
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.job_keys import places, replacing
+from raftsched.state.rules.job_keys.decision import Decision, Occupant, occupants_of
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.stopping.cancellation import set_cancelled
+from raftsched.store import id_columns, keys
+from raftsched.store.jobs import job_table, key_rows
+from raftsched.v1 import worker_pb2
+
+
+def write_sends(
+    context: ApplyContext,
+    command: command_pb2.CreateJobs,
+    jobs: JobColumns,
+    decision: Decision,
+    schedules: list[InternedSchedule | None],
+) -> JobsCreated:
+    """Creates and replaces jobs as decided, with one write however many sends a job got. `end_jobs` must follow."""
+    writer, tables = context.writer, context.tables
+    absorbing = [decision.absorbing[job] for job in sorted(decision.absorbing)]
+    if decision.new:
+        values = _values(jobs, decision.new)
+        write_jobs(context, values, intern_profiles(context, values, command), schedules)
+    keyed = [one for one in (*absorbing, *decision.new) if one.digest]
+    extra_keys = [keys.extra(keys.pack_id(one.job), keys.EXTRA_KEY) for one in keyed]
+    extras = [key_rows.pack(one.digest, one.sends, one.sent_ms, one.text) for one in keyed]
+    writer.put_many(tables.extras, extra_keys, extras)
+    digests = sorted({one.digest for one in (*decision.new, *decision.ended)} - {b""})
+    listed = [b"".join([keys.pack_id(one.job) for one in decision.places[digest]]) for digest in digests]
+    writer.put_many(tables.job_keys, digests, listed)
+    if replaced := [one for one in absorbing if one.send >= 0]:
+        values = _values(jobs, replaced)
+        replacing.replace(context, replaced, values, intern_profiles(context, values, command))
+    return JobsCreated(decision.job_ids, existed=False, merged=decision.merged if any(decision.merged) else ())
+
+
+def end_jobs(context: ApplyContext, decision: Decision) -> None:
+    """Ends the jobs that have lost their places. Call it last, so that the command's new downstreams are notified."""
+    for one in decision.ended:
+        if one.is_past_deadline:
+            _skip(context, keys.pack_id(one.job))
+        else:
+            _cancel(context, keys.pack_id(one.job), worker_pb2.CANCEL_REASON_REPLACED)
+
+
+def _values(jobs: JobColumns, occupants: Sequence[Occupant]) -> JobColumns:
+    return replace(jobs.some([one.send for one in occupants]), due_ms=[one.due_ms for one in occupants])
+
+
+def _skip(context: ApplyContext, job_key: bytes) -> None:
+    """Ends a job that is past its start deadline, as its timer or its firing would."""
+    execution_key, execution_row = places.newest_execution(context, job_key)
+    if execution_row:
+        leave_waiting(context, execution_key, execution_row)
+        start_deadline.skip(context, execution_key, execution_row)
+    else:
+        resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
+        due_entry.remove(context, job_key, job_table.get_all(context.writer, [job_key])[0])
+        fire_singly.fire_job(context, job_key)
+
+
+def _cancel(context: ApplyContext, job_key: bytes, reason: int) -> None:
+    execution_key, execution_row = places.newest_execution(context, job_key)
+    if execution_row:
+        revoke(context, execution_key, execution_row, reason)
+    set_cancelled(context, job_key, job_table.get_all(context.writer, [job_key])[0])
+
+
+def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJobsByKey) -> JobsCancelled:
+    """Cancels a key's jobs with their descendants, without waiting for a worker.
+
+    A repeated request id returns the first result. Raises InvalidField or PermissionDenied.
+    """
+    if len(command.request_id) > REQUEST_ID_MAX_LENGTH:
+        raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
+    digest = key_rows.digest(key_rows.scope(command.namespace, command.handler), command.key)
+    remembered = keys.digest_key((b"cancel by key", b"", digest, command.request_id.encode()))
+    if (known := context.writer.get(context.tables.idempotency, remembered)) is not None:
+        return JobsCancelled([job for job in id_columns.unpack_ids(known) if job], existed=True)
+    occupants = occupants_of(context, [digest]).get(digest, [])
+    for one in occupants:
+        one.require_queues(frozenset(command.queues))
+    job_ids = [one.job for one in occupants]
+    for job in reversed(job_ids):
+        _cancel(context, keys.pack_id(job), worker_pb2.CANCEL_REASON_REQUESTED)
+    if command.request_id:
+        # In this table, only the rows of the index by time have an empty value.
+        idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]))
+    return JobsCancelled(job_ids)

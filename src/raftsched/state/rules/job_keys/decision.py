@@ -1,0 +1,141 @@
+"""Decides what each send of a command does, by the table in __init__.py. Writes nothing."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from raftsched.model.errors import PermissionDenied
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.creation.checks import Profiles
+from raftsched.state.rules.creation.columns import JobColumns
+from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table, key_rows
+from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """A decoded internal.v1.KeyPolicy. `replaces` means if_waiting=replace."""
+
+    replaces: bool
+    if_running: int
+    max_delay_ms: int | None
+    queues: frozenset[str]
+
+
+# A key's digest and text, which are empty for a job without a key, and the send's policy.
+Send = tuple[bytes, str, Policy]
+
+
+@dataclass(slots=True)
+class Occupant:
+    """A job in a place of its key, as the sends so far have left it. It is stored already, or about to be created."""
+
+    job: int
+    digest: bytes
+    text: str
+    created_ms: int
+    sent_ms: int
+    sends: int = 0
+    # The position of the send whose values the job gets, and the resulting time. -1 if it keeps its stored values.
+    send: int = -1
+    due_ms: int = 0
+    # The queues of the job and of its execution. They differ after some updates.
+    queues: tuple[str, ...] = ()
+    is_past_deadline: bool = False
+    has_begun: bool = False
+    is_replay: bool = False
+    # The rows from before the command; empty if there was none.
+    job_row: bytes = b""
+    execution_row: bytes = b""
+
+    def require_queues(self, allowed: frozenset[str]) -> None:
+        if allowed and not allowed.issuperset(self.queues):
+            raise PermissionDenied("The key has a job in a queue that the caller may not use.", field="key")
+
+
+def occupants_of(context: ApplyContext, digests: Iterable[bytes]) -> dict[bytes, list[Occupant]]:
+    """Returns the jobs of those keys that have any, in running order."""
+    writer = context.writer
+    stored = writer.get_many(context.tables.job_keys, digests)
+    job_keys = id_columns.split_ids(b"".join([jobs for _, jobs in stored]))
+    job_rows = job_table.get_all(writer, job_keys)
+    fired = sorted({job_row[rows.JOB_LAST_EXECUTION] for job_row in job_rows} - {keys.NO_EXECUTION})
+    executions = dict(context.executions.get_many(fired)) if fired else {}
+    found: dict[bytes, list[Occupant]] = {}
+    for job_key, job_row in zip(job_keys, job_rows, strict=True):
+        one = _stored(context, job_key, job_row, executions.get(job_row[rows.JOB_LAST_EXECUTION], b""))
+        found.setdefault(one.digest, []).append(one)
+    return found
+
+
+def _stored(context: ApplyContext, job_key: bytes, job_row: bytes, execution_row: bytes) -> Occupant:
+    key, profile = key_rows.of_job(context.writer, job_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
+    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    one = Occupant(keys.unpack_id(job_key), key.digest, key.text, created_ms, key.sent_ms, key.sends)
+    one.job_row, one.execution_row, one.queues = job_row, execution_row, (profile.source.queue,)
+    if execution_row:
+        one.queues += (context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source.queue,)
+        one.is_past_deadline = start_deadline.has_expired(context, execution_row)
+        one.has_begun, one.is_replay = places.has_begun(execution_row), rows.cause_of(execution_row) != 0
+    else:
+        time_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+        one.is_past_deadline = start_deadline.has_passed(context, profile, time_ms, 0)
+    return one
+
+
+class Decision:
+    """The combined outcome of a command's sends. Raises PermissionDenied."""
+
+    def __init__(self, context: ApplyContext, jobs: JobColumns, profiles: Profiles, sends: Sequence[Send]) -> None:
+        # The jobs that each key has afterwards. No list is empty.
+        self.places = occupants_of(context, sorted({digest for digest, _, _ in sends} - {b""}))
+        # For each send: the job that does its work, and whether it was merged.
+        self.job_ids: list[int] = []
+        self.merged: list[bool] = []
+        # The jobs to create, in order of id, including those without keys.
+        self.new: list[Occupant] = []
+        # The stored jobs into which sends were merged, by id.
+        self.absorbing: dict[int, Occupant] = {}
+        # The jobs to skip or to cancel. They may also be new or absorbing.
+        self.ended: list[Occupant] = []
+
+        now_ms, first = context.now_ms, context.state.jobs + 1
+        settings = [((profile.queue,), profile.start_deadline_ms) for profile in profiles]
+        for number, (digest, text, policy) in enumerate(sends):
+            occupants = self.places.setdefault(digest, []) if digest else []
+            one = self._absorber(occupants, policy) if occupants else None
+            self.merged.append(one is not None)
+            if one is None:
+                occupants.append(one := Occupant(first + len(self.new), digest, text, now_ms, now_ms))
+                self.new.append(one)
+            elif one.job_row:
+                self.absorbing[one.job] = one
+            if not one.sends or (policy.replaces and not one.has_begun):
+                one.send, one.sent_ms, one.due_ms = number, now_ms, jobs.due_ms[number]
+                if digest and policy.max_delay_ms is not None:
+                    one.due_ms = min(one.due_ms, one.created_ms + policy.max_delay_ms)
+                one.queues, deadline_ms = settings[jobs.profiles[number]]
+                one.is_past_deadline = 0 < deadline_ms <= now_ms - one.due_ms
+            one.sends += 1
+            self.job_ids.append(one.job)
+
+    def _absorber(self, occupants: list[Occupant], policy: Policy) -> Occupant | None:
+        """Removes the jobs that a send ends from `occupants`, and returns the job into which it is merged, if any."""
+        for one in occupants[:]:
+            cancels = policy.if_running == IF_RUNNING_REPLACE if one.has_begun else one.is_replay and policy.replaces
+            if cancels:
+                one.require_queues(policy.queues)
+            if cancels or one.is_past_deadline:
+                occupants.remove(one)
+                self.ended.append(one)
+        if not occupants:
+            return None
+        last = occupants[-1]
+        if last.has_begun and (
+            policy.if_running != IF_RUNNING_SKIP or last.execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
+        ):
+            return None
+        last.require_queues(policy.queues)
+        return last

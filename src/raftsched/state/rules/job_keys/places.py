@@ -1,0 +1,121 @@
+"""Keeps the second job of a key from becoming ready, and frees the place of a job that ends."""
+
+from collections.abc import Sequence
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.executions.revoke import leave_waiting
+from raftsched.state.rules.executions.transitions import DEFER
+from raftsched.store import arrays, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.families import NEVER_MS
+from raftsched.store.jobs import job_table, key_rows
+
+
+def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
+    """Defers the new executions that have a job ahead. Returns the others, for the caller to make ready."""
+    writer, tables = context.writer, context.tables
+    if not writer.has_rows(tables.job_keys):
+        return new
+    job_keys = _jobs_with_keys(new, context.catalog.columns(new["profile"]))
+    # The jobs have left the due index, where replacing.py may have kept their positions.
+    for paced, _ in writer.get_many(tables.extras, [keys.extra(job_key, keys.EXTRA_PACED) for job_key in job_keys]):
+        writer.delete(tables.extras, paced)
+    found = writer.get_many(tables.job_keys, key_rows.digests_of(writer, job_keys))
+    if not (behind := {jobs[keys.ID_BYTES :] for _, jobs in found}.intersection(job_keys)):
+        return new
+    is_behind = arrays.ints([job_key in behind for job_key in new.job_keys()]) != 0
+    for execution_key, execution_row in new.where(is_behind).items():
+        defer(context, execution_key, execution_row, NEVER_MS)
+    return new.where(~is_behind)
+
+
+def admit_one(context: ApplyContext, job_key: bytes) -> None:
+    """Like `admit`, for a job whose execution has just been created and made ready."""
+    if key_rows.job_ahead(context.writer, keys.unpack_id(job_key)):
+        execution_key, execution_row = newest_execution(context, job_key)
+        leave_waiting(context, execution_key, execution_row)
+        defer(context, execution_key, execution_row, NEVER_MS)
+
+
+def defer(context: ApplyContext, execution_key: bytes, execution_row: bytes, until_ms: int) -> None:
+    """Defers an execution that is neither in the ready queue nor in the due index."""
+    status = DEFER.get(execution_row[rows.EXECUTION_STATUS])
+    deferred = rows.changed_execution(execution_row, status=status, changed_ms=until_ms)
+    context.executions.put(execution_key, deferred, same_state=status is None)
+    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+    context.due.put(keys.due(job, until_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
+
+
+def is_deferred(execution_row: bytes) -> bool:
+    return execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED and not has_begun(execution_row)
+
+
+def has_begun(execution_row: bytes) -> bool:
+    return any(execution_row[rows.EXECUTION_TOKEN])
+
+
+def ready_ms(context: ApplyContext, execution_row: bytes) -> int:
+    """Returns when a waiting job's execution may be ready: now, at its due time, or NEVER_MS if a job is ahead."""
+    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+    if key_rows.job_ahead(context.writer, job):
+        return NEVER_MS
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    due_ms = profile.due_ms(job, rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR))
+    return context.now_ms if rows.cause_of(execution_row) else max(context.now_ms, due_ms)
+
+
+def newest_execution(context: ApplyContext, job_key: bytes) -> tuple[bytes, bytes]:
+    """Returns the key and row of an unfinished job's execution. The row is empty if the job has not fired."""
+    execution_key = job_table.get_all(context.writer, [job_key])[0][rows.JOB_LAST_EXECUTION]
+    return execution_key, (execution_key != keys.NO_EXECUTION and context.executions.get(execution_key)) or b""
+
+
+def waiting_job(context: ApplyContext, digest: bytes) -> int:
+    """Returns the job in the key's waiting place, or 0."""
+    jobs = context.writer.get(context.tables.job_keys, digest)
+    if jobs is None or has_begun(newest_execution(context, last := jobs[-keys.ID_BYTES :])[1]):
+        return 0
+    return keys.unpack_id(last)
+
+
+def on_replayed(context: ApplyContext, job_key: bytes) -> None:
+    """Puts the job into the waiting place of its key, if it has a key. That place must be free."""
+    writer, table = context.writer, context.tables.job_keys
+    for digest in key_rows.digests_of(writer, [job_key]):
+        writer.put(table, digest, (writer.get(table, digest) or b"") + job_key)
+        admit_one(context, job_key)
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+    if job_keys := _jobs_with_keys(ended.batch, ended.columns):
+        leave(context, job_keys)
+
+
+def leave(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+    """Frees the places of jobs that have ended, and lets the jobs behind them move up. Harmless to repeat."""
+    writer, table, gone = context.writer, context.tables.job_keys, {b"", *job_keys}
+    emptied = []
+    for digest, jobs in writer.get_many(table, sorted(set(key_rows.digests_of(writer, job_keys)))):
+        if left := [job_key for job_key in (jobs[: keys.ID_BYTES], jobs[keys.ID_BYTES :]) if job_key not in gone]:
+            writer.put(table, digest, b"".join(left))
+            _release(context, *newest_execution(context, left[0]))
+        else:
+            emptied.append(digest)
+    if emptied:
+        writer.delete_many(table, emptied)
+
+
+def _release(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Leaves it to the next Fire to make the execution ready, since the caller may be in the middle of a lease."""
+    if execution_row and is_deferred(execution_row):
+        leave_waiting(context, execution_key, execution_row)
+        defer(context, execution_key, execution_row, ready_ms(context, execution_row))
+
+
+def _jobs_with_keys(batch: ExecutionBatch, columns: ProfileColumns) -> list[bytes]:
+    if not any(traits.has_key for traits in columns.counts):
+        return []
+    return arrays.as_keys(batch["job"][columns.each(lambda traits: traits.has_key) != 0])

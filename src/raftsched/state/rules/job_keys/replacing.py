@@ -1,0 +1,92 @@
+"""Gives a waiting job new values. It keeps its id, and that of its execution if it has fired.
+
+A job that was due and is still due keeps its position in the due index or the ready queue. Otherwise a key that gets
+sends all the time would never reach the front of a backlog.
+"""
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry, traces
+from raftsched.state.rules.creation.columns import JobColumns
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions.revoke import leave_waiting
+from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.job_keys.decision import Occupant
+from raftsched.state.rules.occurrences import overlap, start_deadline
+from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
+from raftsched.store.records import trace_rows
+from raftsched.v1 import event_pb2
+
+
+def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns, profile_ids: list[int]) -> None:
+    """`values` and `profile_ids` are parallel to `replaced`, whose ids must ascend."""
+    writer, tables = context.writer, context.tables
+    job_keys = [keys.pack_id(one.job) for one in replaced]
+    for at, (job_key, one) in enumerate(zip(job_keys, replaced, strict=True)):
+        payload, due_ms, profile = values.payloads[at], values.due_ms[at], keys.pack_small_id(profile_ids[at])
+        head = one.job_row[: rows.JOB.size]
+        head = rows.changed_job(head, scheduled_for_ms=due_ms, payload_bytes=len(payload), profile=profile)
+        job_table.put(writer, job_key, job_row := head + values.labels[at])
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
+        delay = keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(due_ms) if at in values.delayed else b""
+        for table, key, value in ((tables.payloads, job_key, payload), (tables.extras, *delay)):
+            if value:
+                writer.put(table, key, value)
+            else:
+                writer.delete(table, key)
+        if one.execution_row:
+            _replace_execution(context, job_row, one.execution_row)
+        elif job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+            _move_due_entry(context, job_key, one.job_row, job_row)
+        if profile != one.job_row[rows.JOB_PROFILE]:
+            context.catalog.marks.note_reference_dropped()
+            overlap.policy_changed(context, job_key, one.job_row, job_row)
+    traces.forget(context, trace_rows.OF_JOB, job_keys)
+    traces.keep(context, trace_rows.OF_JOB, job_keys)
+
+
+def _move_due_entry(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
+    was_due_ms = keys.due_ms_of(due_entry.key_of(context, job_key, before))
+    profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    due_ms = profile.due_ms(keys.unpack_id(job_key), rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    if was_due_ms <= due_ms <= context.now_ms:
+        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED), keys.pack_id(was_due_ms))
+    else:
+        due_entry.remove(context, job_key, before)
+        due_entry.put(context, job_key, job_row)
+
+
+def _replace_execution(context: ApplyContext, job_row: bytes, before: bytes) -> None:
+    execution_key, row = job_row[rows.JOB_LAST_EXECUTION], bytearray(before)
+    if row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
+        # An update of the job has left the execution a copy of the payload with which it fired.
+        context.writer.delete(context.tables.execution_payloads, execution_key)
+        row[rows.EXECUTION_CAUSE] &= rows.CAUSE_BITS
+    if row[rows.EXECUTION_PROFILE] != job_row[rows.JOB_PROFILE]:
+        context.catalog.marks.note_reference_dropped()
+    row[rows.EXECUTION_SCHEDULED_FOR] = job_row[rows.JOB_SCHEDULED_FOR]
+    row[rows.EXECUTION_PAYLOAD_BYTES] = job_row[rows.JOB_PAYLOAD_BYTES]
+    row[rows.EXECUTION_PROFILE] = job_row[rows.JOB_PROFILE]
+    move_execution(context, execution_key, before, bytes(row))
+
+
+def move_execution(context: ApplyContext, execution_key: bytes, before: bytes, after: bytes) -> None:
+    """Writes a waiting job's execution with another time or profile, and moves its timers and its entry in a queue."""
+    old, new = (context.catalog.profile(row[rows.EXECUTION_PROFILE]) for row in (before, after))
+    old_ms, new_ms = (rows.number_at(row, rows.EXECUTION_SCHEDULED_FOR) for row in (before, after))
+    start_deadline.unwatch(context, old, execution_key, old_ms)
+    start_deadline.watch(context, new, execution_key, new_ms, rows.cause_of(after))
+    # Retention may be waiting for the end of this run, which it knows by the old time.
+    expiry.wake(context, rows.number_at(before, rows.EXECUTION_JOB), old_ms)
+    ready_ms = places.ready_ms(context, after)
+    if before[rows.EXECUTION_STATUS] == ExecutionState.PENDING and ready_ms <= context.now_ms:
+        context.executions.put(execution_key, after, same_state=True)
+        if (old.lane, old.message.concurrency_rate) != (new.lane, new.message.concurrency_rate):
+            leave_waiting(context, execution_key, before)
+            context.ready.add_each({keys.unpack_id(execution_key): new})
+        return
+    if ready_ms <= context.now_ms:
+        ready_ms = min(ready_ms, rows.number_at(before, rows.EXECUTION_CHANGED_MS))
+    leave_waiting(context, execution_key, before)
+    places.defer(context, execution_key, after, ready_ms)
