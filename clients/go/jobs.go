@@ -15,15 +15,22 @@ import (
 // Create registers a job, which runs immediately unless an option gives it a schedule. A []byte or string payload is
 // sent unchanged, and any other payload is encoded as JSON.
 func (c *Client) Create(ctx context.Context, handler string, payload any, options ...Option) (*pb.Job, error) {
-	request, err := createRequest(handler, payload, append([]Option{After(0)}, options...))
-	if err != nil {
-		return nil, err
-	}
-	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
-	return response.GetJob(), err
+	job, _, err := c.CreateOrMerge(ctx, JobSpec{handler, payload, options})
+	return job, err
 }
 
-// A JobSpec describes one job for [Client.CreateMany] or [Spawn]. [Task.Spec] makes one with a typed payload.
+// CreateOrMerge is like [Client.Create], and also reports whether the create was merged: no job was made, because the
+// returned job has the same [JobKey] and does the work.
+func (c *Client) CreateOrMerge(ctx context.Context, spec JobSpec) (job *pb.Job, merged bool, err error) {
+	request, err := createRequest(spec.Handler, spec.Payload, append([]Option{After(0)}, spec.Options...))
+	if err != nil {
+		return nil, false, err
+	}
+	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
+	return response.GetJob(), response.GetMerged(), err
+}
+
+// A JobSpec describes one job, as for [Client.CreateMany] or [Spawn]. [Task.Spec] makes one with a typed payload.
 type JobSpec struct {
 	Handler string
 	Payload any
@@ -31,7 +38,8 @@ type JobSpec struct {
 }
 
 // CreateMany registers up to 10,000 jobs in one call, all or none, and returns their ids in the same order. A
-// [RequestID] in the options of any job applies to the whole call.
+// [RequestID] in the options of any job applies to the whole call. A create that is merged by its [JobKey] gets the id
+// of the job that does its work.
 func (c *Client) CreateMany(ctx context.Context, jobs ...JobSpec) ([]uint64, error) {
 	if len(jobs) == 0 {
 		return nil, nil
@@ -109,6 +117,19 @@ func (c *Client) Get(ctx context.Context, jobID uint64) (*pb.Job, error) {
 func (c *Client) Cancel(ctx context.Context, jobID uint64) (*pb.Job, error) {
 	response, err := pb.NewJobServiceClient(c).CancelJob(ctx, &pb.CancelJobRequest{Id: jobID})
 	return response.GetJob(), err
+}
+
+// CancelByKey cancels the waiting and the running job of a [JobKey], and returns their ids: none, one or two. Of the
+// options, only [Namespace] and [RequestID] have an effect.
+func (c *Client) CancelByKey(ctx context.Context, handler, key string, options ...Option) ([]uint64, error) {
+	create, err := createRequest(handler, nil, append(slices.Clip(options), JobKey(key)))
+	if err != nil {
+		return nil, err
+	}
+	response, err := pb.NewJobServiceClient(c).CancelJobsByKey(ctx, &pb.CancelJobsByKeyRequest{
+		Namespace: create.Job.Namespace, Handler: handler, Key: key, RequestId: create.RequestId,
+	})
+	return response.GetJobIds(), err
 }
 
 // Signal stores a named value for a job that runs once; see [WaitSignal]. The job need not be waiting yet. The value
@@ -226,6 +247,9 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 			return nil, invalid("options", "must not contain nil")
 		}
 		option(request)
+	}
+	if request.Job.GetKey() == "" && request.Job.GetIfWaiting() != pb.IfWaiting_IF_WAITING_UNSPECIFIED {
+		return nil, invalid("key", "JobKey and IfWaiting need a key that is not empty")
 	}
 	return request, nil
 }

@@ -81,6 +81,36 @@ func ConcurrencyKey(key string, limit uint32) Option {
 	return func(r *pb.CreateJobRequest) { r.Job.ConcurrencyKey, r.Job.ConcurrencyLimit = key, limit }
 }
 
+// ConcurrencyRate limits how many executions with the job's [ConcurrencyKey] start per second, on average.
+func ConcurrencyRate(perSecond float64) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.ConcurrencyRatePerS = perSecond }
+}
+
+// JobKey makes the job unique: among the handler's jobs with this key in the namespace, at most one has begun and at
+// most one waits. Further creates are merged into them; see [Client.CreateOrMerge]. The key must not be empty.
+func JobKey(key string) Option {
+	return func(r *pb.CreateJobRequest) {
+		// The explicit default lets createRequest tell an empty key from no key.
+		r.Job.Key, r.Job.IfWaiting = key, cmp.Or(r.Job.IfWaiting, pb.IfWaiting_IF_WAITING_REPLACE)
+	}
+}
+
+// IfWaiting decides what happens to a waiting job with the same [JobKey]. By default, that job gets the new payload,
+// time and settings.
+func IfWaiting(policy pb.IfWaiting) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.IfWaiting = cmp.Or(policy, pb.IfWaiting_IF_WAITING_REPLACE) }
+}
+
+// IfRunning decides what happens if a job with the same [JobKey] has begun. By default, the new job waits for its end.
+func IfRunning(policy pb.IfRunning) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.IfRunning = policy }
+}
+
+// MaxDelay makes a job with a [JobKey] due at most this long after its creation, however often its time is replaced.
+func MaxDelay(delay time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.MaxDelay = durationpb.New(delay) }
+}
+
 // Label adds a label, by which filters can find the job.
 func Label(key, value string) Option {
 	return func(r *pb.CreateJobRequest) {

@@ -13,11 +13,25 @@ import (
 type Task[In, Out any] struct {
 	name    string
 	options []Option
+	keyOf   func(In) string
 }
 
 // NewTask defines a task. The options apply to each of its jobs, before the options of that job.
 func NewTask[In, Out any](name string, options ...Option) Task[In, Out] {
-	return Task[In, Out]{name, slices.Clone(options)}
+	return Task[In, Out]{name: name, options: slices.Clone(options)}
+}
+
+// WithKey returns a copy of the task that derives each job's [JobKey] from its payload.
+func (t Task[In, Out]) WithKey(keyOf func(In) string) Task[In, Out] {
+	t.keyOf = keyOf
+	return t
+}
+
+func (t Task[In, Out]) optionsFor(payload In, own []Option) []Option {
+	if t.keyOf == nil {
+		return slices.Concat(t.options, own)
+	}
+	return slices.Concat(t.options, []Option{JobKey(t.keyOf(payload))}, own)
 }
 
 // Name returns the handler's name.
@@ -30,12 +44,17 @@ func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Executi
 
 // Create registers a job; see [Client.Create].
 func (t Task[In, Out]) Create(ctx context.Context, client *Client, payload In, options ...Option) (*pb.Job, error) {
-	return client.Create(ctx, t.name, payload, slices.Concat(t.options, options)...)
+	return client.Create(ctx, t.name, payload, t.optionsFor(payload, options)...)
 }
 
-// Spec describes a job for [Client.CreateMany] or [Spawn].
+// CancelByKey cancels the task's jobs with this key; see [Client.CancelByKey].
+func (t Task[In, Out]) CancelByKey(ctx context.Context, client *Client, key string, options ...Option) ([]uint64, error) {
+	return client.CancelByKey(ctx, t.name, key, slices.Concat(t.options, options)...)
+}
+
+// Spec describes a job for [Client.CreateOrMerge], [Client.CreateMany] or [Spawn].
 func (t Task[In, Out]) Spec(payload In, options ...Option) JobSpec {
-	return JobSpec{Handler: t.name, Payload: payload, Options: slices.Concat(t.options, options)}
+	return JobSpec{Handler: t.name, Payload: payload, Options: t.optionsFor(payload, options)}
 }
 
 // Spawn starts one child of the execution for each payload; see [Spawn].
@@ -54,7 +73,11 @@ func (t Task[In, Out]) Spawn(ctx context.Context, e *Execution, key string, payl
 func (t Task[In, Out]) SpawnSeq(ctx context.Context, e *Execution, key string, payloads iter.Seq2[In, error], options ...Option) (*Children[Out], error) {
 	return Spawn[Out](ctx, e, key, func(yield func(JobSpec, error) bool) {
 		for payload, err := range payloads {
-			if !yield(t.Spec(payload, options...), err) {
+			if err != nil {
+				yield(JobSpec{}, err)
+				return
+			}
+			if !yield(t.Spec(payload, options...), nil) {
 				return
 			}
 		}
@@ -63,7 +86,7 @@ func (t Task[In, Out]) SpawnSeq(ctx context.Context, e *Execution, key string, p
 
 // Step describes a step for [Client.CreateWorkflow].
 func (t Task[In, Out]) Step(name string, payload In, dependsOn ...string) Step {
-	return Step{Name: name, Handler: t.name, Payload: payload, DependsOn: dependsOn, Options: slices.Clone(t.options)}
+	return Step{Name: name, Handler: t.name, Payload: payload, DependsOn: dependsOn, Options: t.optionsFor(payload, nil)}
 }
 
 // Wait waits for the result of one of the task's jobs; see [WaitResult].

@@ -10,6 +10,7 @@ import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsche
 import {
   type CreateJobRequest,
   CreateJobRequestSchema,
+  type CreateJobResponse,
   type DependencyRule,
   type Job,
   type JobFilterSchema,
@@ -44,12 +45,18 @@ export interface NewJob extends JobOptions {
   requestId?: string;
 }
 
+/** The job that does the work of a create. */
+export type CreatedJob = Job & {
+  /** True if the create made no job, because this job has the same key. */
+  readonly merged?: boolean;
+};
+
 /** Some jobs of `createMany` or `sendMany` have failed. The code, reason and field are those of the first. */
 export class SomeJobsFailed extends RaftschedError {
   override name = "SomeJobsFailed";
 
   /** `outcomes` has each job or its error, in the order of the call. Each error has its job's `requestId`. */
-  constructor(readonly outcomes: readonly (Job | RaftschedError)[]) {
+  constructor(readonly outcomes: readonly (CreatedJob | RaftschedError)[]) {
     const errors = outcomes.filter((outcome) => outcome instanceof RaftschedError);
     const { code, reason, message, field } = errors[0] as RaftschedError;
     super(code, reason, `${errors.length} of ${outcomes.length} jobs have failed, the first with: ${message}`);
@@ -72,15 +79,15 @@ const LINEARIZABLE = { linearizable: true };
  */
 export class Client extends Channels {
   /** Registers a job. */
-  async create(handler: string, options: JobOptions & ChangeOptions = {}): Promise<Job> {
+  async create(handler: string, options: JobOptions & ChangeOptions = {}): Promise<CreatedJob> {
     checkType("options", options, "an object");
     const { requestId, signal, timeoutMs, ...settings } = options;
     const request = { job: jobOf(handler, settings, true), requestId };
-    return (await this.call(JobService.method.createJob, request, { signal, timeoutMs })).job as Job;
+    return createdJob(await this.call(JobService.method.createJob, request, { signal, timeoutMs }));
   }
 
   /** Registers a job of a task. */
-  async send<P>(task: Task<P>, payload: Fixed<P>, options: SendOptions & ChangeOptions = {}): Promise<Job> {
+  async send<P>(task: Task<P>, payload: Fixed<P>, options: SendOptions & ChangeOptions = {}): Promise<CreatedJob> {
     return this.create(task.handler, optionsOf(task, payload, options));
   }
 
@@ -91,7 +98,7 @@ export class Client extends Channels {
   async createMany(
     jobs: readonly NewJob[],
     { requestId = randomUUID(), ...options }: ChangeOptions = {},
-  ): Promise<Job[]> {
+  ): Promise<CreatedJob[]> {
     checkType("jobs", jobs, "a list");
     checkOptions(options, CALL_OPTIONS);
     const all = jobs.map(({ handler, requestId: own, ...settings }, index) =>
@@ -110,7 +117,7 @@ export class Client extends Channels {
       for (const requests of calls) {
         for (const { outcome } of (await this.call(JobService.method.bulkCreateJobs, { requests }, options)).outcomes) {
           if (outcome.case === "error") fail(fromStatus(outcome.value));
-          else outcomes.push(outcome.value?.job as Job);
+          else outcomes.push(createdJob(outcome.value as CreateJobResponse));
         }
       }
     } catch (error) {
@@ -126,7 +133,7 @@ export class Client extends Channels {
     task: Task<P>,
     payloads: readonly Fixed<P>[],
     options: SendOptions & ChangeOptions = {},
-  ): Promise<Job[]> {
+  ): Promise<CreatedJob[]> {
     checkType("payloads", payloads, "a list");
     const { requestId, signal, timeoutMs, ...settings } = options;
     const jobs = payloads.map((payload) => ({ ...optionsOf(task, payload, settings), handler: task.handler }));
@@ -155,6 +162,17 @@ export class Client extends Channels {
   async cancel(jobId: bigint, { requestId, ...options }: ChangeOptions = {}): Promise<Job> {
     const request = { id: jobId, requestId };
     return (await this.call(JobService.method.cancelJob, request, options)).job as Job;
+  }
+
+  /** Cancels the waiting and the running job of a job key, and returns their ids: none, one or two. */
+  async cancelByKey(
+    task: Task<unknown> | string,
+    key: string,
+    { namespace, requestId, ...options }: ChangeOptions & { namespace?: string } = {},
+  ): Promise<bigint[]> {
+    const { handler, defaults } = typeof task === "string" ? { handler: task, defaults: undefined } : task;
+    const request = { namespace: namespace ?? defaults?.namespace, handler, key, requestId };
+    return (await this.call(JobService.method.cancelJobsByKey, request, options)).jobIds;
   }
 
   /**
@@ -231,7 +249,17 @@ export function optionsOf(task: Task<unknown>, value: unknown, options: SendOpti
   checkType("options", options, "an object");
   if ("payload" in options) throw invalid("payload", "is the second argument, not an option");
   const given = Object.entries(options).filter(([, option]) => option !== undefined);
+  if (task.keyOf && options.key === undefined) {
+    const key = task.keyOf(value);
+    checkType("key", key, "a string");
+    given.push(["key", key]);
+  }
   return { ...encodePayload(value, task.payload), ...task.defaults, ...Object.fromEntries(given) };
+}
+
+/** `merged` is not enumerable, so that the job stays a valid message for other requests. */
+function createdJob({ job, merged }: CreateJobResponse): CreatedJob {
+  return Object.defineProperty(job as Job, "merged", { value: merged });
 }
 
 function splitBulk(requests: CreateJobRequest[]): CreateJobRequest[][] {

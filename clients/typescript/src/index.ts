@@ -2,7 +2,7 @@
 
 export type { CallOptions } from "./channels.js";
 export { ChildFailed, type Children } from "./children.js";
-export { Client, type NewJob, SomeJobsFailed, type Step } from "./client.js";
+export { Client, type CreatedJob, type NewJob, SomeJobsFailed, type Step } from "./client.js";
 export type { Config } from "./config.js";
 export { RaftschedError, type Reason } from "./errors.js";
 export type { Execution, Key, SpawnOptions } from "./execution.js";
@@ -18,7 +18,7 @@ export {
 } from "./failures.js";
 export type { WaitOptions } from "./flow.js";
 export type { Child } from "./gen/raftsched/v1/child_pb.js";
-export { DependencyRule, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
+export { DependencyRule, IfRunning, IfWaiting, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
 export type { JobOptions } from "./job-options.js";
 export { type SendOptions, type Task, type TaskOptions, task } from "./task.js";
 export type { Tls } from "./tls.js";

@@ -30,6 +30,13 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   backoffMs?: number;
   /** Fails any attempt that takes longer than this. */
   runTimeoutMs?: number;
+  /**
+   * The job key. Among the handler's jobs with this key in the namespace, at most one has begun and at most one waits.
+   * `ifWaiting` and `ifRunning` decide how further creates are merged into them.
+   */
+  key?: string;
+  /** A job with a key is due at most this long after its creation, however often its time is replaced. */
+  maxDelayMs?: number;
 }
 
 export const JOB_OPTIONS: Shape = {
@@ -41,16 +48,21 @@ export const JOB_OPTIONS: Shape = {
   maxAttempts: "a number",
   backoffMs: "a number",
   runTimeoutMs: "a number",
+  maxDelayMs: "a number",
   ...shapeOf(JobSchema),
 };
 
 export function jobOf(handler: string, options: JobOptions, needsSchedule: boolean): JobInit {
   checkOptions(options, JOB_OPTIONS);
-  const { runAt, delayMs, cron, timeZone, everyMs, maxAttempts, backoffMs, runTimeoutMs, ...fields } = options;
+  const { runAt, delayMs, cron, timeZone, everyMs, maxAttempts, backoffMs, runTimeoutMs, maxDelayMs, ...fields } =
+    options;
+  // Options that are copied from a Job message have "" for no key.
+  if (options.key === "" && !options.$typeName) throw invalid("key", "must not be empty");
   const { payload, contentType } = encodePayload(options.payload);
   const job: JobInit = { ...fields, handler, payload, contentType: options.contentType ?? contentType };
   job.schedule = scheduleOf(options) ?? (needsSchedule ? { case: "delay", value: {} } : undefined);
   job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;
+  job.maxDelay = duration("maxDelayMs", maxDelayMs) ?? options.maxDelay;
   if (maxAttempts !== undefined || backoffMs !== undefined) {
     if (options.retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
     job.retry = { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };

@@ -14,9 +14,13 @@ export interface Task<P, R = unknown> {
   readonly result: Decoder<R>;
   /** The options of every job, unless `send` overrides them. */
   readonly defaults: SendOptions;
+  /** Derives the job key, unless `send` gives one. */
+  keyOf?(payload: P): string;
 }
 
-export interface TaskOptions<P, R> extends SendOptions {
+export interface TaskOptions<P, R> extends Omit<SendOptions, "key"> {
+  /** The job key, or a function that derives it from each payload. */
+  key?: string | ((payload: P) => string);
   /** Default: `json()`. */
   payload?: Decoder<P>;
   /** Default: `json()`. */
@@ -31,8 +35,9 @@ export interface TaskOptions<P, R> extends SendOptions {
 export function task<P = void, R = unknown>(handler: string, options: TaskOptions<P, R> = {}): Task<P, R> {
   checkType("handler", handler, "a string");
   checkOptions(options, { ...JOB_OPTIONS, payload: "a function", result: "a function" });
-  const { payload = json<P>(), result = json<R>(), ...defaults } = options;
-  return { handler, payload, result, defaults };
+  const { payload = json<P>(), result = json<R>(), key, ...defaults } = options;
+  if (typeof key === "function") return { handler, payload, result, defaults, keyOf: key };
+  return { handler, payload, result, defaults: key === undefined ? defaults : { ...defaults, key } };
 }
 
 /** Keeps an argument from widening the inferred type, like the `NoInfer` that TypeScript lacks before 5.4. */

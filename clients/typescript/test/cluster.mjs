@@ -25,6 +25,21 @@ test("many jobs are created in order and once, beyond the size of one call", asy
   });
 });
 
+test("the last send of a key wins, beyond the size of one call", async () => {
+  const edit = task("edit", { ...here, key: randomUUID(), delayMs: 3.6e6 });
+  const payloads = [..."abcdef"].map((letter) => letter.repeat(200_000));
+  const [first, ...others] = await client.sendMany(edit, payloads);
+  assert.ok(!first.merged && others.every(({ id, merged }) => merged && id === first.id));
+  assert.equal(edit.payload((await client.get(first.id)).payload), payloads[5]);
+  assert.deepEqual(await client.cancelByKey("edit", first.key, { namespace: here.namespace }), [first.id]);
+});
+
+test("a derived key must exist, but a copy of a job needs none", async () => {
+  await assert.rejects(client.send(task("edit", { key: ({ id }) => id }), {}), { field: "key" });
+  const job = await client.create("later", { ...here, delayMs: 3.6e6 });
+  assert.notEqual((await client.create("later", { ...job })).id, job.id);
+});
+
 test("timeoutMs does not limit the whole wait for a result", async (t) => {
   const job = await client.create("unserved", { ...here, delayMs: 3_600_000 });
   const now = performance.now.bind(performance);

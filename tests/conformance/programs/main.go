@@ -54,6 +54,8 @@ func main() {
 	case "calls":
 		stop()
 		calls(must(raftsched.NewClient(raftsched.Config{Timeout: must(time.ParseDuration(os.Args[2] + "ms"))})))
+	case "keys":
+		keys(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	case "tour":
 		tour(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	}
@@ -463,6 +465,23 @@ func tour(ctx context.Context, client *raftsched.Client, namespace string) {
 	feed := must(pb.NewEventServiceClient(client).WatchEvents(ctx, &pb.WatchEventsRequest{}))
 	fmt.Println("watched", must(feed.Recv()) != nil)
 	must(client.Create(ctx, "no handler", nil))
+}
+
+func keys(ctx context.Context, client *raftsched.Client, namespace string) {
+	hold := raftsched.NewTask[string, any]("hold", raftsched.Namespace(namespace), raftsched.Queue("keys")).
+		WithKey(func(text string) string { return text[:1] })
+	send := func(text string, options ...raftsched.Option) {
+		job, merged, err := client.CreateOrMerge(ctx, hold.Spec(text, options...))
+		fmt.Println(must(job, err).Id, merged)
+	}
+	send("a1", raftsched.After(time.Minute))
+	send("a2", raftsched.After(time.Hour), raftsched.MaxDelay(time.Hour), raftsched.ConcurrencyKey("host", 1), raftsched.ConcurrencyRate(2.5))
+	send("other", raftsched.JobKey("a"), raftsched.IfWaiting(pb.IfWaiting_IF_WAITING_KEEP))
+	send("running", raftsched.IfRunning(pb.IfRunning_IF_RUNNING_SKIP))
+	ids := must(client.CreateMany(ctx, hold.Spec("b1"), hold.Spec("c1"), hold.Spec("b2")))
+	fmt.Println(ids[0], ids[1], ids[2])
+	fmt.Println(must(hold.CancelByKey(ctx, client, "c")))
+	send("empty", raftsched.JobKey(""))
 }
 
 func must[T any](value T, err error) T {

@@ -414,11 +414,29 @@ def tour(namespace: str) -> None:
         client.create("no handler")
 
 
+def keys(namespace: str) -> None:
+    def hold(text: str, **options: Any) -> JobSpec:
+        return JobSpec("hold", queue="keys", payload=text, **{"key": text[0], **options})
+
+    def send(text: str, **options: Any) -> None:
+        job = client.create_spec(hold(text, **options))
+        say(job.id, json.dumps(job.merged))
+
+    with SyncClient(namespace=namespace) as client:
+        send("a1", delay=60)
+        send("a2", delay=3600, max_delay=3600, concurrency_key="host", concurrency_rate_per_s=2.5)
+        send("other", key="a", if_waiting="keep")
+        send("running", if_running="skip")
+        say(*client.create_many([hold("b1"), hold("c1"), hold("b2")]))
+        say(list(client.cancel_by_key("hold", "c")))
+        send("empty", key="")
+
+
 def say_error(error: RaftschedError) -> None:
     say("error", error.reason, error.field or "")
 
 
-COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour)} | {
+COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour, keys)} | {
     "list": list_jobs
 }
 

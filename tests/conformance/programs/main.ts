@@ -12,11 +12,14 @@ import {
   type Decoder,
   DependencyRule,
   type Execution,
+  IfRunning,
+  IfWaiting,
   JobState,
   json,
   PermanentError,
   RaftschedError,
   RetryAfter,
+  type SendOptions,
   Snooze,
   task,
   text,
@@ -291,10 +294,26 @@ async function tour(client: Client, namespace: string): Promise<void> {
   await client.create("no handler");
 }
 
+async function keys(client: Client, namespace: string): Promise<void> {
+  const hold = task("hold", { namespace, queue: "keys", payload: text, key: (payload) => payload[0] });
+  async function send(payload: string, options: SendOptions) {
+    const { id, merged } = await client.send(hold, payload, options);
+    say(id, merged);
+  }
+  await send("a1", { delayMs: 60_000 });
+  await send("a2", { delayMs: 3.6e6, maxDelayMs: 3.6e6, concurrencyKey: "host", concurrencyRatePerS: 2.5 });
+  await send("other", { key: "a", ifWaiting: IfWaiting.KEEP });
+  await send("running", { ifRunning: IfRunning.SKIP });
+  say(...(await client.sendMany(hold, ["b1", "c1", "b2"])).map(({ id }) => id));
+  say(`[${await client.cancelByKey(hold, "c")}]`);
+  await send("empty", { key: "" });
+}
+
 try {
   const [mode, name, timeoutMs] = process.argv.slice(2);
   if (mode === "worker") await worker().run();
   if (mode === "tour") await tour(new Client(), name);
+  if (mode === "keys") await keys(new Client(), name);
   if (mode === "calls") await calls(new Client({ timeoutMs: Number(name) }));
   if (mode === "misspell") await misspell(name);
   if (mode === "list") for await (const job of new Client().jobs()) say(job.id);
