@@ -17,6 +17,7 @@ from raftsched.model.job_settings import Topic
 _FLAGS = {
     Topic.SCHEDULE: "run-at cron every start end exclude gap fold calendar tz depends-on rule",
     Topic.PAYLOAD: "payload content-type",
+    Topic.QUEUEING: "key if-waiting if-running max-delay",
 }
 _GENERAL = "Options"
 

@@ -82,6 +82,11 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
         def choose(connection: Connection, where: dict[str, Any], like: int | None = None, **named: Any) -> None:
             mode = _BulkOptions(**{field.name: named.pop(field.name) for field in fields(_BulkOptions)})
             namespace = where.get("namespace", "")
+            if named.get("key"):
+                # Beside a job key, --handler is a part of the jobs' identity, and not a filter.
+                if where.keys() - {"namespace"} != {"handler"} or mode.takes_all or mode.dry_run:
+                    raise click.UsageError("--key needs --handler, and excludes other filters, --all and --dry-run")
+                named["handler"] = where.pop("handler")
             is_named = any(named[name] for name in naming)
             is_filtered = bool(where.keys() - {"namespace"} or like)
             is_listed = lists_all and mode == _BulkOptions(takes_all=True) and not is_filtered and namespace != "*"

@@ -15,14 +15,15 @@ from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
-from raftsched.cli.parsing.values import NON_EMPTY, PAIR, WholeNumber, enum_choice
+from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, WholeNumber, enum_choice
 from raftsched.cli.printing.children import family_facts
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import schedule_facts, schedule_options, schedule_text
-from raftsched.client import BulkKind, DependencyRule, Job, SkippedOccurrence, Unavailable
+from raftsched.client import BulkKind, DependencyRule, IfRunning, IfWaiting, Job, SkippedOccurrence, Unavailable
 
 
 @click.group("job", epilog=EXIT_CODES_HELP)
@@ -73,6 +74,27 @@ def job() -> None:
 )
 @setting_options
 @click.option(
+    "--key",
+    type=NON_EMPTY,
+    metavar="KEY",
+    help="Job key: of the handler's jobs with this key, at most one has begun and at most one waits.",
+)
+@click.option(
+    "--if-waiting",
+    type=enum_choice(IfWaiting),
+    help="Replace the payload, time and settings of a waiting job with this --key, or keep them.  [default: replace]",
+)
+@click.option(
+    "--if-running",
+    type=enum_choice(IfRunning),
+    help="If a job with this --key has begun: wait behind it, make no job, or cancel it.  [default: queue]",
+)
+@click.option(
+    "--max-delay",
+    type=DURATION,
+    help="A job with --key is due at most this long after its creation, however often its time is replaced.",
+)
+@click.option(
     "--request-id", type=NON_EMPTY, metavar="KEY", help="Idempotency key: repeated commands register one job."
 )
 @wait_option
@@ -97,6 +119,7 @@ def create(
       raftsched job create reports.nightly --cron "0 2 * * *" --tz Europe/Berlin --name nightly
       raftsched job create reports.daily --cron "0 9 * * *" --exclude "* * * * sat,sun" --calendar holidays
       raftsched job create mail.send --run-at "in 5m" --payload '{"to": "ada"}'
+      raftsched job create posts.refresh --key post-7 --run-at "in 5s" --max-delay 1m
       raftsched job create shell.run --every 1h --payload '{"command": "df -h"}' --queue shell
       git rev-parse HEAD | raftsched job create builds.start --payload-file - --request-id build-42
     """
@@ -111,6 +134,8 @@ def create(
             raise failure from error
     if not connection.as_json:
         verb = "was registered before as" if created.existed else "registered as"
+        if created.merged:
+            verb = "was merged before into" if created.existed else "merged into"
         click.echo(f"{verb} job {created.id}", nl=False)
         click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
     finish_command(connection, created, lambda waiter: waiter.job(created.id), wait=wait)
@@ -137,14 +162,25 @@ def get(connection: Connection, job_id: int | str | None, name: str | None, name
 
 @job.command("cancel", epilog=EXIT_CODES_HELP)
 @jobs_argument
-@connects_in_bulk(BulkKind.CANCEL_JOBS, "job_id", "name")
+@click.option(
+    "--key", cls=OneValue, type=NON_EMPTY, metavar="KEY", help="Cancel the jobs of --handler with this job key."
+)
+@connects_in_bulk(BulkKind.CANCEL_JOBS, "job_id", "name", "key")
 def cancel(
-    connection: Connection, job_id: tuple[int | str, ...], name: str | None, namespace: str, request_id: str | None
+    connection: Connection,
+    job_id: tuple[int | str, ...],
+    name: str | None,
+    namespace: str,
+    request_id: str | None,
+    key: str | None,
+    handler: str = "",
 ) -> None:
     """Cancel a job, so that it never runs again.
 
     The command is refused while an execution of the job is running, unless that execution has spawned children.
     Cancelling a parent cancels all its descendants. Repeating the command is harmless.
+
+    With --handler and --key, the command cancels both the waiting and the running job of that job key.
 
     With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
     bulk`.
@@ -154,7 +190,18 @@ def cancel(
       raftsched job cancel 42 43
       raftsched job cancel nightly
       raftsched job cancel --label campaign=spring
+      raftsched job cancel --handler posts.refresh --key post-7
     """
+    if key:
+        if job_id or name:
+            raise click.UsageError("give either a job or --key")
+        with connection.client(namespace) as client:
+            ids = client.cancel_by_key(handler, key, request_id=request_id)
+        if connection.as_json:
+            print_json({"job_ids": ids})
+        else:
+            click.echo("\n".join(f"job {one} is cancelled" for one in ids) or "there is no job with this key to cancel")
+        return
     change_each(
         connection,
         lambda client, one: client.cancel(one, request_id=request_id),
@@ -214,6 +261,8 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("namespace", job.namespace),
         ("state", job.state),
         ("handler", job.handler),
+        ("job key", job.key),
+        ("sends", job.sends or None),
         ("schedule", schedule_text(job)),
         ("run at", job.run_at),
         *schedule_facts(job),

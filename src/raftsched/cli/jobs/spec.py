@@ -18,6 +18,9 @@ from raftsched.client import DependencyRule, JobSpec
 # usual error.
 _MAX_PAYLOAD_BYTES = 256 * 1024
 
+# The options of `job create` for a job key. JobSpec has fields of the same names.
+KEY_OPTIONS = ("key", "if_waiting", "if_running", "max_delay")
+
 _Command = Callable[..., None]
 
 
@@ -60,9 +63,19 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
         namespace=options.get("namespace", ""),
         name=options["name"] or None,
         labels=dict(options["labels"]),
+        **_key_fields(options),
         **given_settings(options),
         **{group: kind(**parts) for group, kind in GROUPS.items() if (parts := given_settings(options, group))},
     )
+
+
+def _key_fields(options: dict[str, Any]) -> dict[str, Any]:
+    given = {name: options[name] for name in KEY_OPTIONS if options.get(name) is not None}
+    if given and "key" not in given:
+        raise click.UsageError("--if-waiting, --if-running and --max-delay go with --key")
+    if "max_delay" in given:
+        given["max_delay"] = timedelta(milliseconds=given["max_delay"])
+    return given
 
 
 def read_payload(text: str | None, file: Path | None) -> bytes:

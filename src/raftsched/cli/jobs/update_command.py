@@ -13,7 +13,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, given_settings
-from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
+from raftsched.cli.jobs.spec import KEY_OPTIONS, checked_first, job_spec, read_payload
 from raftsched.cli.parsing.names import JOB, chosen_job
 from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY, Keyword, parse_zone
@@ -23,7 +23,18 @@ from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy,
 from raftsched.client.messages.updates import ROUNDS
 
 # These parameters of `job create` are not copied: they cannot be changed, or `update` defines them itself.
-_NOT_SHARED = ("handler", "namespace", "request_id", "wait", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
+_NOT_SHARED = (
+    "handler",
+    "namespace",
+    "request_id",
+    "wait",
+    "nodes",
+    "timeout_ms",
+    "as_json",
+    "depends_on",
+    "rule",
+    *KEY_OPTIONS,
+)
 # Maps an option to the JobSpec field that it changes. An option that is not listed has the same name as its field.
 FIELD_OF_OPTION = {"payload_file": "payload", "tz": "time_zone"} | {
     field.parameter: field.group or field.key for field in FIELDS
@@ -33,7 +44,7 @@ PART_OF_OPTION = {field.parameter: field.key for field in FIELDS if field.group}
 # A job always has a schedule, so these cannot be unset.
 _SCHEDULES = ("run_at", "cron", "every")
 # These lines of `job get` are not settings, so they are not listed as changes.
-_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note", "waits")
+_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note", "waits", "sends")
 # Maps each value that --unset accepts, which is a flag without its dashes, to the option's parameter name.
 UNSETTABLE = {
     max(option.opts, key=len).lstrip("-"): str(option.name)

@@ -10,6 +10,7 @@ import pytest
 
 from raftsched.cli.apply import file_schema
 from raftsched.cli.apply.manifest import Manifest
+from raftsched.cli.jobs.spec import KEY_OPTIONS
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.client import JobSpec, Retention, RetryPolicy
 
@@ -81,7 +82,8 @@ def test_errors_name_file_line_and_key(tmp_path: Path, message: str) -> None:
 
 
 def test_files_accept_every_job_setting() -> None:
-    assert {one.name for one in fields(JobSpec)} == {*file_schema.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
+    declarable = {one.name for one in fields(JobSpec)} - {*KEY_OPTIONS}
+    assert declarable == {*file_schema.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
     assert {one.name for one in fields(RetryPolicy)} == set(file_schema.JOB_FIELDS["retry"].schema["properties"])
     assert {one.name for one in fields(Retention)} == set(file_schema.JOB_FIELDS["retention"].schema["properties"])
 
