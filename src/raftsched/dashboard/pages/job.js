@@ -87,6 +87,7 @@ function actions(job) {
     unfinished.length === 1 && signalAction(unfinished[0]),
     status !== "CANCELLED" &&
       !job.parent &&
+      !job.key &&
       action("Run now", "TriggerJob", () => openTriggerDialog(job), {
         variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary",
       }),

@@ -30,6 +30,8 @@ export function settings(job) {
       Handler: link(job.handler, "jobs", { handler: job.handler }),
       Queue: queueLink(job.queue),
       Namespace: job.namespace,
+      "Job key": job.key,
+      "Stands for": job.key && plural(Number(job.sends), "send"),
       ...timing(job),
       ...genericSettings(job),
       Attempts:
