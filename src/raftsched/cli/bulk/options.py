@@ -86,6 +86,7 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 # Beside a job key, --handler is a part of the jobs' identity, and not a filter.
                 if where.keys() - {"namespace"} != {"handler"} or mode.takes_all or mode.dry_run:
                     raise click.UsageError("--key needs --handler, and excludes other filters, --all and --dry-run")
+                refuse_doubtful_options()
                 named["handler"] = where.pop("handler")
             is_named = any(named[name] for name in naming)
             is_filtered = bool(where.keys() - {"namespace"} or like)

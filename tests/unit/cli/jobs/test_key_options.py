@@ -52,6 +52,7 @@ def test_a_cancel_reaches_both_jobs_of_its_key_and_no_other(cli: CommandLine) ->
         "cancel --handler h --key k --all",
         "cancel --handler h --key k --dry-run",
         "cancel --handler h --key k 1",
+        "cancel --handler h --key k --key other",
     ],
 )
 def test_odd_combinations_are_refused(cli: CommandLine, arguments: str) -> None:
