@@ -387,3 +387,12 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
     _, failed, approved = shop.get(f"executions/{run}/children?with_results=true")["items"]
     assert approved["result"] == {"order": LARGE}
     shop.call("POST", "dead-letter:discard", execution_ids=[failed["execution_id"]])
+
+
+@mainly_on_a_phone
+def test_a_job_with_a_key_shows_its_sends(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.wait_for_highest_level()
+    (job,) = {shop.call("POST", "jobs", handler="warehouse.step", key=name, delay="3600s")["job_id"] for _ in range(3)}
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.sees(name, "3 sends", within=visitor.card("Settings"))
+    expect(visitor.main.get_by_role("button", name="Run now")).to_have_count(0)

@@ -107,6 +107,7 @@ function actions(run, job) {
     job &&
       job.status !== "CANCELLED" &&
       !job.parent &&
+      !job.key &&
       action(
         isUnresolved ? "Run with another payload" : "Run again",
         hasOwnPayload || isUnresolved ? WITH_PAYLOAD : "TriggerJob",
