@@ -90,7 +90,7 @@ func ConcurrencyRate(perSecond float64) Option {
 // most one waits. Further creates are merged into them; see [Client.CreateOrMerge]. The key must not be empty.
 func JobKey(key string) Option {
 	return func(r *pb.CreateJobRequest) {
-		// The explicit default lets createRequest tell an empty key from no key.
+		// The explicit default lets createRequest distinguish an empty key from no key.
 		r.Job.Key, r.Job.IfWaiting = key, cmp.Or(r.Job.IfWaiting, pb.IfWaiting_IF_WAITING_REPLACE)
 	}
 }

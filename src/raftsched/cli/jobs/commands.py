@@ -77,7 +77,7 @@ def job() -> None:
     "--key",
     type=NON_EMPTY,
     metavar="KEY",
-    help="Job key: of the handler's jobs with this key, at most one has begun and at most one waits.",
+    help="Job key, for unique and debounced jobs. A handler has at most one running and one waiting job per key.",
 )
 @click.option(
     "--if-waiting",
