@@ -144,10 +144,10 @@ def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
     """
     for profile in resource_kinds.with_downstreams(view, jobs):
         if grant.namespace in ("", profile.namespace):
-            _check_queue(grant, profile.queue)
+            check_queue(grant, profile.queue)
 
 
-def _check_queue(grant: Grant, queue: str) -> None:
+def check_queue(grant: Grant, queue: str) -> None:
     if not grants.allows_queue(grant, queue):
         raise PermissionDenied(
             f"{grant.name} may not use the queue {queue}; its grant names {', '.join(grant.queues)}."
@@ -264,7 +264,7 @@ class _RequestCheck:
                 self.change = (
                     f"The filter names no queue. With roles enforced, it matches only {queues[0]}; name the queue."
                 )
-            _check_queue(self._grant, wanted.queue)
+            check_queue(self._grant, wanted.queue)
 
     def _visit_queues(self, message: Any, kind: str, namespace: str) -> None:
         """Checks the queues that a message names, and collects the job and workflow names whose queues need
@@ -273,7 +273,7 @@ class _RequestCheck:
         if kind == "Job":
             is_update = self._name == "UpdateJobRequest"
             if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
-                _check_queue(self._grant, message.queue or DEFAULT_NAME)
+                check_queue(self._grant, message.queue or DEFAULT_NAME)
             if message.name and self._name in ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest"):
                 self.subjects[resource_kinds.JOB_NAME, (namespace, message.name)] = True
         elif kind == "WorkflowDefinition" and message.name:
@@ -284,10 +284,10 @@ class _RequestCheck:
                 resource_kinds.WORKFLOW_NAME if is_workflow else resource_kinds.JOB_NAME, (namespace, message.name)
             ] = True
         elif kind in ("PauseQueueRequest", "ResumeQueueRequest"):
-            _check_queue(self._grant, message.name)
+            check_queue(self._grant, message.name)
         elif kind == "Hello":
             for queue in message.queues:
-                _check_queue(self._grant, queue)
+                check_queue(self._grant, queue)
 
     def check(self, view: View, *, is_current: bool) -> bool:
         """Looks up the collected resources, and raises an error if the caller may not use one of them.
@@ -301,7 +301,7 @@ class _RequestCheck:
                 return False
             self._check_namespaces(view, kind, key, [profile.namespace for profile in profiles])
             for profile in profiles if runs else ():
-                _check_queue(self._grant, profile.queue)
+                check_queue(self._grant, profile.queue)
         started = (job for (kind, key), runs in self.subjects.items() if runs for job in kind.jobs(view, key))
         if self.checks_queues:
             check_jobs(self._grant, view, started)

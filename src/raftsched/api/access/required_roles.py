@@ -46,7 +46,7 @@ UNCHECKED_PREFIX = "/grpc.health.v1.Health/"
 _SERVICES: dict[str, dict[Rule, str]] = {
     "Job": {
         _VIEW: "GetJob ListJobs PreviewSchedule",
-        _STOP: "PauseJob CancelJob",
+        _STOP: "PauseJob CancelJob CancelJobsByKey",
         _START: "ResumeJob TriggerJob",
         _EDIT: "DeleteJob",
         _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs UpdateJob RescheduleJob",

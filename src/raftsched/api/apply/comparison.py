@@ -16,6 +16,7 @@ from raftsched.api.apply.plans import PlanContext
 from raftsched.api.calls import validate
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
+from raftsched.api.jobs.job_keys import refuse_key
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
@@ -95,6 +96,7 @@ class Comparison:
 
     def __init__(self, stored: JobRecord, job: job_pb2.Job, before: command_pb2.AskedTimes | None, now_ms: int) -> None:
         refuse_output_fields(job)
+        refuse_key(job)
         self._stored, self._now_ms = stored, now_ms
         asked = asked_times(job)
         before = asked if before is None else before

@@ -195,6 +195,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "trigger_job": ("job.trigger", _record_fields("payload", "ignore_overlap")),
     "signal_job": ("job.signal", _record_fields("signal", "execution", "value")),
     "cancel_job": ("job.cancel", _record_fields()),
+    "cancel_jobs_by_key": ("job.cancel", _record_fields("handler", "key")),
     "delete_job": ("job.delete", _record_fields()),
     "change_workflow": ("workflow.pause", _workflow),
     "trigger_workflow": ("workflow.trigger", _workflow),

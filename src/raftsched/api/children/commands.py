@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from raftsched.api.calls import validate
 from raftsched.api.jobs.creation import convert_request
+from raftsched.api.jobs.job_keys import refuse_key
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -68,6 +69,7 @@ def _make_child(job: job_pb2.Job, parent: ParentSettings) -> None:
         raise InvalidField("does not apply to a child, which runs once: at run_at, after delay, or at once", field=kind)
     if job.HasField("name"):
         raise InvalidField("a child has no name; use labels to find it", field="name")
+    refuse_key(job, "a child")
     if job.namespace not in ("", parent.namespace):
         raise InvalidField(f"a child lives in its parent's namespace, {parent.namespace}", field="namespace")
     job.namespace = parent.namespace

@@ -16,6 +16,7 @@ ROUTES = (
     Route("POST", "/api/jobs", "Job.CreateJob", creates="/api/jobs/{job_id}"),
     Route("POST", "/api/jobs:batch-create", "Job.BatchCreateJobs", creates=""),
     Route("POST", "/api/jobs:bulk-create", "Job.BulkCreateJobs"),
+    Route("POST", "/api/jobs:cancel-by-key", "Job.CancelJobsByKey"),
     Route("GET", "/api/jobs", "Job.ListJobs"),
     GET_JOB,
     Route("PATCH", "/api/jobs/{job_id=job.id}", "Job.UpdateJob"),

@@ -15,7 +15,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api.calls import validate
 from raftsched.api.calls.abandonment import stop_if_abandoned
 from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.jobs import delays
+from raftsched.api.jobs import delays, job_keys
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
 from raftsched.api.jobs.settings import (
     DEFAULT_NAMESPACE,
@@ -86,7 +86,7 @@ def create_jobs_command(
     Raises InvalidField, whose field path starts with "jobs[i]." if `batch` is set, and with "job." otherwise.
     """
     validate.check_request_id(request_id)
-    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, allows_keys=True)
     index = 0
     try:
         for job in jobs:
@@ -105,6 +105,9 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     the original request differed, because two values are not stored. An interval's start is not kept, and a `run_at` in
     the past is stored as the creation time.
     """
+    if stored.key or requested.key:
+        # The other fields of a job with a key may come from another create.
+        return [name for name in ("handler", "key") if getattr(stored, name) != getattr(requested, name)]
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
     before, after = _profile(stored), _profile(requested)
     names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
@@ -132,6 +135,7 @@ class CommandBuilder:
         *,
         takes_over: bool = False,
         may_have_ended: bool = False,
+        allows_keys: bool = False,
     ) -> None:
         """Starts an empty command.
 
@@ -145,6 +149,7 @@ class CommandBuilder:
         """
         self._may_have_ended = may_have_ended
         self._takes_over = takes_over
+        self._allows_keys = allows_keys
         self._known = {} if known is None else known
         self._now_ms = now_ms
         self._find_calendar = find_calendar
@@ -157,6 +162,9 @@ class CommandBuilder:
         self._schedule_indexes: dict[bytes, int] = {}
         self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
         self._payload_bytes = 0
+        # Each job's job key and serialized KeyPolicy. Both lists may be empty if no job has a key.
+        self._job_keys: list[str] = []
+        self._key_policies: list[bytes] = []
 
     def add(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> None:
         """Validates a job, and adds it to the command. Raises InvalidField, with field paths relative to the job.
@@ -164,6 +172,11 @@ class CommandBuilder:
         `waits_for` is set for a workflow step that has no schedule, and names its upstreams within the same command.
         """
         stop_if_abandoned()
+        if self._allows_keys:
+            self._job_keys.append(job.key)
+            self._key_policies.append(job_keys.checked_policy(job))
+        else:
+            job_keys.refuse_key(job)
         kind = job.WhichOneof("schedule")
         profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
         if kind == "delay":
@@ -205,6 +218,11 @@ class CommandBuilder:
         # indexes into the command's lists of profiles and schedules. Now add the contents of those lists.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(with_length(shared))
+        if any(self._job_keys):
+            job_keys.set_keys(create, self._job_keys, self._key_policies)
+            # No key contains a line break.
+            self._fingerprint.update(with_length("\n".join(self._job_keys).encode()))
+            self._fingerprint.update(bytes(map(len, self._key_policies)) + b"".join(self._key_policies))
         _shorten_tick_tables(create.schedules)
         create.key_namespace = key_namespace
         create.key = key

@@ -16,7 +16,7 @@ from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import is_plain, merge_creates
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.errors import InvalidField, PermissionDenied, RaftschedError
 from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.store.environment import View
@@ -116,23 +116,23 @@ async def create_each(
     """Submits creates as one CreateEach command, and returns the result and job of each.
 
     Each must create a one-off without a name or upstreams (`is_plain`). Returns nothing if the merged command is
-    rejected as invalid. The caller must then submit the creates one by one.
+    rejected because of some of its jobs. The caller must then submit the creates one by one.
     """
     if not commands:
         return ()
     try:
         return (await gate.submit_and_read(merge_creates(commands), _read_each, context, ops=len(commands)))[1]
-    except InvalidField:
+    except (InvalidField, PermissionDenied):
         return ()
     except RaftschedError as error:
         return [(Rejected(error), None)] * len(commands)
 
 
 def read_created(view: View, result: Result) -> JobRecord | None:
-    """Returns the job that a one-job command created, or that an earlier request with the same id created."""
+    """Returns the job that a one-job command, or an earlier one with its request id, created or was merged into."""
     if not isinstance(result, JobsCreated):
         return None
-    return (get_job if result.existed else get_job_as_created)(view, result.job_ids[0])
+    return (get_job if result.existed or any(result.merged) else get_job_as_created)(view, result.job_ids[0])
 
 
 def _read_each(view: View, result: Result) -> Sequence[CreateResult]:

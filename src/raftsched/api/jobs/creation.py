@@ -13,6 +13,7 @@ from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
+from raftsched.api.jobs.job_keys import set_keys
 from raftsched.api.jobs.packed_batch import packed_command
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
@@ -136,4 +137,8 @@ def merge_creates(commands: Sequence[command_pb2.Command]) -> command_pb2.Comman
     together.create_each.create.delayed.extend(at for at, one in enumerate(creates) if one.delayed)
     together.create_each.keys = b"".join([keys.idempotency(one.key_namespace, one.key) for one in creates])
     together.create_each.fingerprints = b"".join([one.fingerprint for one in creates])
+    if any(one.HasField("job_keys") for one in creates):
+        keyed = [one.job_keys for one in creates]
+        policies = [one.policies[0].SerializeToString() if one.keys else b"" for one in keyed]
+        set_keys(together.create_each.create, [one.keys[0] if one.keys else "" for one in keyed], policies)
     return together

@@ -63,6 +63,9 @@ def _is_of_level_1(view: View, job_id: int) -> bool:
 
 
 def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
+    if job.key or record.key:
+        # A job with a key does not show what one create asked for, so only an identical request counts as a retry.
+        return False
     stored = job_message(record)
     asked_ms = delays.counted_from_ms(job, stored)
     is_past_start = record.row.last_execution or not job.start_delay.ToMilliseconds()

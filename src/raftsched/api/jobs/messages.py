@@ -97,6 +97,8 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         parent=_parent(record.parent),
     )
     job.MergeFromString(_settings(profile.SerializeToString()))
+    if record.key:
+        job.key, job.sends = record.key, record.sends
     if record.step is not None:
         job.workflow_name, job.step = record.step.workflow_name, record.step.step
     if record.wait is not None:
@@ -161,7 +163,7 @@ def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
 
 def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
     row, step, wait = record.row, record.step or _NO_STEP, record.waiting
-    has_retry_time = row.status in _WAITS_TO_RUN_AGAIN and not (wait and wait.deadline_ms == families.NEVER_MS)
+    has_retry_time = row.status in _WAITS_TO_RUN_AGAIN and row.changed_ms != families.NEVER_MS
     return execution_pb2.Execution(
         id=record.id,
         job_id=row.job,

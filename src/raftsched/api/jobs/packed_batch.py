@@ -2,9 +2,9 @@
 
 It is several times faster than `convert.py`, and must produce a command with the same effect and the same fingerprint,
 the hash by which a retry is recognized. It needs cluster level 2. The fields that typically differ between jobs (name,
-payload, labels, tenant, concurrency key and cron schedule) are extracted into columns. The remaining bytes of a job,
-its *rest*, are usually the same for many jobs, so each distinct rest is decoded and validated only once. A rest's
-settings give a *profile template*: the job's profile without its tenant and concurrency key.
+payload, labels, tenant, concurrency key, job key and cron schedule) are extracted into columns. The remaining bytes of
+a job, its *rest*, are usually the same for many jobs, so each distinct rest is decoded and validated only once. A
+rest's settings give a *profile template*: the job's profile without its tenant and concurrency key.
 """
 
 from collections import defaultdict, deque
@@ -15,7 +15,7 @@ from itertools import compress, repeat
 from raftsched.api.calls import validate
 from raftsched.api.calls.abandonment import stop_if_abandoned
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
-from raftsched.api.jobs import delays
+from raftsched.api.jobs import delays, job_keys
 from raftsched.api.jobs.convert import (
     FINGERPRINT_JOB,
     CommandBuilder,
@@ -82,11 +82,15 @@ class _PackedBuilder(CommandBuilder):
             raise _NeedsPlainPathError
         tenants, keys = [job.tenant for job in jobs], [job.concurrency_key for job in jobs]
         crons = [job.cron for job in jobs]
+        self._take_job_keys(jobs, names)
         _clear(
             jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys, cron=crons
         )
         rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), crons, strict=True)]
         placed = {rest: self._place_rest(*rest) for rest in dict.fromkeys(rests)}
+        if self._job_keys:
+            policies = {rest: job_keys.checked_policy(_whole_job(*rest)) for rest in placed}
+            self._key_policies = [*map(policies.__getitem__, rests)]
         templates, schedules, asked_ms, due_ms, delayed = zip(*map(placed.__getitem__, rests), strict=True)
         profiles = [*map(self._add_profile, map(ProfileTemplate.filled, templates, tenants, keys))]
         self._create.delayed.extend(compress(range(len(jobs)), delayed))
@@ -100,6 +104,16 @@ class _PackedBuilder(CommandBuilder):
         heads = map(FINGERPRINT_JOB.pack, profiles, schedules, asked_ms, *sizes)
         prints = [b"".join(parts) for parts in zip(heads, encoded, payloads, label_prints, strict=True)]
         self._fingerprint.update(b"".join(prints))
+
+    def _take_job_keys(self, jobs: Sequence[JobParts], names: Sequence[str]) -> None:
+        """Moves the job keys into their column. Each leaves a placeholder, so that a rest shows that it has a key."""
+        if any(keys := [job.key for job in jobs]):
+            if any(compress(names, keys)):
+                raise _NeedsPlainPathError
+            _check_texts(keys, limits.JOB_KEY_MAX_LENGTH)
+            self._job_keys = keys
+            for job in compress(jobs, keys):
+                job.key = "any"
 
     def _add_label_columns(self, jobs: Sequence[JobParts]) -> tuple[list[int], list[bytes]]:
         """Adds one column for each label key.
@@ -193,6 +207,7 @@ def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> 
     if job.HasField("name"):
         # Non-empty names were moved into their column, so this one is empty, which is invalid.
         raise _NeedsPlainPathError
+    job_keys.checked_policy(job)
     if ties_settings_to_schedule(job):
         return None, job.namespace
     refuse_output_fields(job)

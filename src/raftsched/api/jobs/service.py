@@ -7,14 +7,16 @@ existing job are in `lifecycle.py`.
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
 
+from raftsched.api.access.key_scope import allowed_queues
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
@@ -23,6 +25,7 @@ from raftsched.api.jobs.convert import job_difference
 from raftsched.api.jobs.create_batcher import CreateBatcher, create_each, read_created
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command, is_plain
 from raftsched.api.jobs.equivalent_retries import describes_jobs
+from raftsched.api.jobs.job_keys import cancel_command
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import counts_message, job_message
@@ -31,11 +34,13 @@ from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import (
     IdempotencyConflict,
     InvalidField,
     JobNotFound,
     JobRunning,
+    NodeTooOld,
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
@@ -43,7 +48,7 @@ from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.state.queries.wait_reasons import job_wait_reason
-from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
+from raftsched.state.results import CancelNeedsWorker, JobsCancelled, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import predecessors
@@ -106,7 +111,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise InvalidField(f"At most {BATCH_MAX_JOBS:,} jobs at once.", field="jobs", limit=str(BATCH_MAX_JOBS))
         created, _ = await self._create(request, request.jobs, context)
         return job_pb2.BatchCreateJobsResponse(
-            job_ids=created.job_ids, existed=created.existed, index=self._gate.response_index
+            job_ids=created.job_ids, existed=created.existed, merged=created.merged, index=self._gate.response_index
         )
 
     async def GetJob(self, request: job_pb2.GetJobRequest, context: RpcContext) -> job_pb2.GetJobResponse:
@@ -163,6 +168,16 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         job = await self._cancelling.run(self._cancel(cancel, context))
         return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.response_index)
 
+    async def CancelJobsByKey(
+        self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
+    ) -> job_pb2.CancelJobsByKeyResponse:
+        command = cancel_command(request)
+        await require_level(levels.LEVEL_4, self._gate, context)
+        command.cancel_jobs_by_key.queues.extend(allowed_queues(context, self._core.store, [request]))
+        cancelled = await self._gate.submit(command, context)
+        assert isinstance(cancelled, JobsCancelled)
+        return job_pb2.CancelJobsByKeyResponse(job_ids=cancelled.job_ids, index=self._gate.response_index)
+
     async def _create(
         self,
         request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
@@ -176,6 +191,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         naming = await resolve_upstreams(self._gate, request, jobs, context)
         convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
+        await self._prepare_keys([command], jobs, context)
         if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
             result, found_then = await self._gate.submit(command, context, ops=len(jobs)), None
         else:
@@ -187,6 +203,18 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise await self._conflict(jobs, result, batch=batch)
         assert isinstance(result, JobsCreated)
         return result, found_then
+
+    async def _prepare_keys(
+        self, commands: Iterable[command_pb2.Command], jobs: Iterable[job_pb2.Job], context: RpcContext
+    ) -> None:
+        """If any of the commands has job keys, waits for their level, and restricts them to the caller's queues."""
+        if keyed := [one.create_jobs.job_keys for one in commands if one.create_jobs.HasField("job_keys")]:
+            # If the level stays too low, the gate refuses only the commands with keys.
+            with suppress(NodeTooOld):
+                await require_level(levels.LEVEL_4, self._gate, context)
+            if queues := allowed_queues(context, self._core.store, jobs):
+                for policy in (policy for one in keyed for policy in one.policies):
+                    policy.queues.extend(queues)
 
     def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
@@ -205,7 +233,9 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise JobNotFound(
                 "The job of this request was created, and has been removed since.", job_id=str(created.job_ids[0])
             )
-        return job_pb2.CreateJobResponse(job=job_message(job), existed=created.existed, index=self._gate.response_index)
+        return job_pb2.CreateJobResponse(
+            job=job_message(job), existed=created.existed, merged=any(created.merged), index=self._gate.response_index
+        )
 
     async def _create_together(
         self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
@@ -226,6 +256,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             if request.HasField("job") and not has_exclusions([request.job]):
                 with suppress(RaftschedError):
                     commands[number] = convert_request(request, now_ms, no_calendar)
+        await self._prepare_keys(commands.values(), (requests[number].job for number in commands), context)
         refusals = zip([*commands], await self._gate.refusals([*commands.values()], context), strict=True)
         outcomes: dict[int, job_pb2.CreateJobResponse | RaftschedError] = {
             number: refusal for number, refusal in refusals if refusal is not None
@@ -238,7 +269,10 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             create_each(self._gate, [*plain.values()], context),
             self._gate.submit_many([*others.values()], read_created, context),
         )
-        for number, (result, job) in (*zip(plain, together, strict=False), *zip(others, singly, strict=True)):
+        if plain and not together:
+            # Separate calls could overtake each other, and the order matters to creates with one job key.
+            together = await self._gate.submit_many([*plain.values()], read_created, context)
+        for number, (result, job) in (*zip(plain, together, strict=True), *zip(others, singly, strict=True)):
             await _yield_periodically(number)
             if isinstance(result, Rejected):
                 result.error.field = single_job_field(result.error.field)

@@ -49,6 +49,7 @@ class CommonSettings(NamedTuple):
     # A DependencyRule, or 0 for a job without upstreams.
     dependency_rule: int
     has_concurrency_key: bool
+    has_job_key: bool
 
     @property
     def kind(self) -> JobKind:
@@ -87,7 +88,9 @@ def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0)
     if not dependency_rule and job.HasField("dependencies"):
         dependency_rule = job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
     key = job.concurrency_key
-    return JobSettings(CommonSettings(tuple(given), recurring, dependency_rule, bool(key)), job.tenant, key)
+    return JobSettings(
+        CommonSettings(tuple(given), recurring, dependency_rule, bool(key), bool(job.key)), job.tenant, key
+    )
 
 
 def profile_bytes(settings: JobSettings) -> bytes:
@@ -117,6 +120,7 @@ def profile_template(settings: CommonSettings) -> ProfileTemplate:
         queue=queue,
         content_type=content_type,
         dependency_rule=settings.dependency_rule,
+        has_key=settings.has_job_key,
     )
     set_from_table(profile, {name: getattr(job, name) for name, _ in settings.given}, kind)
     _set_jitter_mode(profile, job.jitter_mode)

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.delays import with_times
+from raftsched.api.jobs.job_keys import POLICY_FIELDS
 from raftsched.api.jobs.occurrence_settings import overlap_policy
 from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
@@ -23,7 +24,7 @@ from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2
 
 _SCHEDULES = ("run_at", "cron", "interval")
-_FIXED = ("namespace", "dependencies", "schedule")
+_FIXED = ("namespace", "dependencies", "schedule", "key")
 OUTPUT_ONLY = (
     "id",
     "state",
@@ -45,6 +46,7 @@ OUTPUT_ONLY = (
     "cron_words",
     "parent",
     "children",
+    "sends",
 )
 # The settings that do not apply to a one-off. They are cleared when an update turns a recurring job into a one-off.
 _RECURRING_SETTINGS = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
@@ -69,6 +71,8 @@ def update_command(
     wanted = _settings_of(stored)
     for name in names:
         _copy(request.job, wanted, name)
+    if stored.key and wanted.handler != stored.handler:
+        raise InvalidField("cannot be changed in a job with a key; register another job", field="job.handler")
     if "overlap_limit" not in names and overlap_policy(wanted) != overlap_policy(stored):
         # Do not carry `overlap_limit` over to another overlap policy. It limits waiting occurrences under QUEUE and
         # unfinished executions under ALLOW, and the two have different defaults.
@@ -103,7 +107,7 @@ def update_command(
         [wanted], _UNUSED_KEY, now_ms, batch=False, find_calendar=find_calendar, takes_over=changes_schedule
     )
     settings = command.create_jobs
-    for unused in ("key", "key_namespace", "fingerprint"):
+    for unused in ("key", "key_namespace", "fingerprint", "job_keys"):
         settings.ClearField(unused)
     if not changes_schedule:
         settings.ClearField("schedules")
@@ -144,6 +148,8 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
             raise InvalidField(f"{name} is set by the server only", field="update_mask")
         if name in ("delay", "start_delay", "end_delay"):
             raise InvalidField(f"{name} is input only; name the time that it sets, such as run_at", field="update_mask")
+        if name in POLICY_FIELDS:
+            raise InvalidField(f"{name} is input only, and applies only to a create", field="update_mask")
         if name in _FIXED:
             raise InvalidField(f"{name} cannot be changed; register another job", field="update_mask")
         if name not in job_pb2.Job.DESCRIPTOR.fields_by_name:

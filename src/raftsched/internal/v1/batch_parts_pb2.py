@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'raftsched/internal/v1/batch_parts.proto\x12\x15raftsched.internal.v1\";\n\nBatchParts\x12-\n\x04jobs\x18\x01 \x03(\x0b\x32\x1f.raftsched.internal.v1.JobParts\"\xb7\x02\n\x08JobParts\x12\x11\n\x04name\x18\x03 \x01(\tH\x01\x88\x01\x01\x12\x0f\n\x07payload\x18\x05 \x01(\x0c\x12\x0e\n\x06tenant\x18\t \x01(\t\x12;\n\x06labels\x18\n \x03(\x0b\x32+.raftsched.internal.v1.JobParts.LabelsEntry\x12\x17\n\x0f\x63oncurrency_key\x18\x1b \x01(\t\x12\x10\n\x06run_at\x18\x0b \x01(\x0cH\x00\x12\x0e\n\x04\x63ron\x18\x0c \x01(\x0cH\x00\x12\x12\n\x08interval\x18\r \x01(\x0cH\x00\x12\x16\n\x0c\x64\x65pendencies\x18\x0e \x01(\x0cH\x00\x12\x0f\n\x05\x64\x65lay\x18\x32 \x01(\x0cH\x00\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\n\n\x08scheduleB\x07\n\x05_name\"7\n\x0cProfileParts\x12\x0e\n\x06tenant\x18\x05 \x01(\t\x12\x17\n\x0f\x63oncurrency_key\x18\x1b \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'raftsched/internal/v1/batch_parts.proto\x12\x15raftsched.internal.v1\";\n\nBatchParts\x12-\n\x04jobs\x18\x01 \x03(\x0b\x32\x1f.raftsched.internal.v1.JobParts\"\xc4\x02\n\x08JobParts\x12\x11\n\x04name\x18\x03 \x01(\tH\x01\x88\x01\x01\x12\x0f\n\x07payload\x18\x05 \x01(\x0c\x12\x0e\n\x06tenant\x18\t \x01(\t\x12;\n\x06labels\x18\n \x03(\x0b\x32+.raftsched.internal.v1.JobParts.LabelsEntry\x12\x17\n\x0f\x63oncurrency_key\x18\x1b \x01(\t\x12\x0b\n\x03key\x18: \x01(\t\x12\x10\n\x06run_at\x18\x0b \x01(\x0cH\x00\x12\x0e\n\x04\x63ron\x18\x0c \x01(\x0cH\x00\x12\x12\n\x08interval\x18\r \x01(\x0cH\x00\x12\x16\n\x0c\x64\x65pendencies\x18\x0e \x01(\x0cH\x00\x12\x0f\n\x05\x64\x65lay\x18\x32 \x01(\x0cH\x00\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\n\n\x08scheduleB\x07\n\x05_name\"7\n\x0cProfileParts\x12\x0e\n\x06tenant\x18\x05 \x01(\t\x12\x17\n\x0f\x63oncurrency_key\x18\x1b \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,9 +36,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BATCHPARTS']._serialized_start=66
   _globals['_BATCHPARTS']._serialized_end=125
   _globals['_JOBPARTS']._serialized_start=128
-  _globals['_JOBPARTS']._serialized_end=439
-  _globals['_JOBPARTS_LABELSENTRY']._serialized_start=373
-  _globals['_JOBPARTS_LABELSENTRY']._serialized_end=418
-  _globals['_PROFILEPARTS']._serialized_start=441
-  _globals['_PROFILEPARTS']._serialized_end=496
+  _globals['_JOBPARTS']._serialized_end=452
+  _globals['_JOBPARTS_LABELSENTRY']._serialized_start=386
+  _globals['_JOBPARTS_LABELSENTRY']._serialized_end=431
+  _globals['_PROFILEPARTS']._serialized_start=454
+  _globals['_PROFILEPARTS']._serialized_end=509
 # @@protoc_insertion_point(module_scope)

@@ -12,7 +12,7 @@ class BatchParts(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[JobParts, _Mapping]]] = ...) -> None: ...
 
 class JobParts(_message.Message):
-    __slots__ = ("name", "payload", "tenant", "labels", "concurrency_key", "run_at", "cron", "interval", "dependencies", "delay")
+    __slots__ = ("name", "payload", "tenant", "labels", "concurrency_key", "key", "run_at", "cron", "interval", "dependencies", "delay")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class JobParts(_message.Message):
     TENANT_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
     RUN_AT_FIELD_NUMBER: _ClassVar[int]
     CRON_FIELD_NUMBER: _ClassVar[int]
     INTERVAL_FIELD_NUMBER: _ClassVar[int]
@@ -35,12 +36,13 @@ class JobParts(_message.Message):
     tenant: str
     labels: _containers.ScalarMap[str, str]
     concurrency_key: str
+    key: str
     run_at: bytes
     cron: bytes
     interval: bytes
     dependencies: bytes
     delay: bytes
-    def __init__(self, name: _Optional[str] = ..., payload: _Optional[bytes] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., concurrency_key: _Optional[str] = ..., run_at: _Optional[bytes] = ..., cron: _Optional[bytes] = ..., interval: _Optional[bytes] = ..., dependencies: _Optional[bytes] = ..., delay: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., payload: _Optional[bytes] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., concurrency_key: _Optional[str] = ..., key: _Optional[str] = ..., run_at: _Optional[bytes] = ..., cron: _Optional[bytes] = ..., interval: _Optional[bytes] = ..., dependencies: _Optional[bytes] = ..., delay: _Optional[bytes] = ...) -> None: ...
 
 class ProfileParts(_message.Message):
     __slots__ = ("tenant", "concurrency_key")

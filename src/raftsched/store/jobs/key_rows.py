@@ -12,7 +12,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import NamedTuple
 
-from raftsched.store import keys
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reader, Reads
 
 DIGEST_BYTES = 16
@@ -55,6 +55,12 @@ def digests_of(reads: Reads, job_keys: Iterable[bytes]) -> list[bytes]:
     """Returns the key's digest for each of the jobs that has a key."""
     found = reads.get_many(reads.tables.extras, [keys.extra(job_key, keys.EXTRA_KEY) for job_key in job_keys])
     return [value[:DIGEST_BYTES] for _, value in found]
+
+
+def unfinished_jobs(reader: Reader, namespace: str, handler: str, text: str) -> list[int]:
+    """Returns the key's jobs, in running order."""
+    jobs = reader.get(reader.tables.job_keys, digest(scope(namespace, handler), text))
+    return [*id_columns.unpack_ids(jobs or b"")]
 
 
 def job_ahead(reader: Reader, job: int) -> int:
