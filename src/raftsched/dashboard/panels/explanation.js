@@ -24,6 +24,8 @@ const NORMAL = [
   "NOT_NEEDED",
   "WAITS_FOR_CHILDREN",
   "WAITS_FOR_SIGNAL",
+  "WAITS_FOR_KEY",
+  "MERGED",
 ];
 
 /** @param {string | null} job_id @param {{day?: string, time?: string}} [when] */
