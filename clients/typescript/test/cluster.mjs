@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
 import { bytes, Client, SomeJobsFailed, task, Worker } from "raftsched";
+import { JobSchema } from "raftsched/v1/job";
 
 assert.ok(process.env.RAFTSCHED_NODES);
 const client = new Client();
@@ -34,10 +36,10 @@ test("the last send of a key wins, beyond the size of one call", async () => {
   assert.deepEqual(await client.cancelByKey("edit", first.key, { namespace: here.namespace }), [first.id]);
 });
 
-test("a derived key must exist, but a copy of a job needs none", async () => {
+test("a derived key must exist, but options from a Job message need none", async () => {
   await assert.rejects(client.send(task("edit", { key: ({ id }) => id }), {}), { field: "key" });
-  const job = await client.create("later", { ...here, delayMs: 3.6e6 });
-  assert.notEqual((await client.create("later", { ...job })).id, job.id);
+  const template = create(JobSchema, { namespace: here.namespace, schedule: { case: "delay", value: {} } });
+  assert.equal((await client.create("unserved", template)).key, "");
 });
 
 test("timeoutMs does not limit the whole wait for a result", async (t) => {
