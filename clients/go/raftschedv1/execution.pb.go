@@ -35,6 +35,7 @@ const (
 	ExecutionState_EXECUTION_STATE_DEAD_LETTER ExecutionState = 6
 	ExecutionState_EXECUTION_STATE_CANCELLED   ExecutionState = 7
 	// The handler has snoozed the execution until retry_time, without using an attempt.
+	// With attempt 0, its job key defers it instead: until retry_time, or if that is unset, until the job ahead ends.
 	ExecutionState_EXECUTION_STATE_SNOOZED ExecutionState = 8
 )
 
@@ -376,6 +377,7 @@ type Execution struct {
 	// A human-readable sentence on why the execution stays PENDING: no worker serves its queue or has its handler, or it
 	// is suspected of crashing workers. Empty while it only waits behind other executions or is throttled by a limit. Set
 	// by GetExecution and ListExecutions. While `waiting` is set, it says what the execution waits for.
+	// Behind another job with the same job key, it names that job.
 	WaitReason string `protobuf:"bytes,20,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// The job's name; empty if it has none.
 	JobName string `protobuf:"bytes,21,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`

@@ -65,6 +65,10 @@ const (
 	// The execution is suspended until its children have ended, or until a signal comes. Since 0.4.0.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_CHILDREN ExplainReason = 36
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_SIGNAL   ExplainReason = 37
+	// Another job with the same job key has begun, and must end first. Since 0.4.0.
+	ExplainReason_EXPLAIN_REASON_WAITS_FOR_KEY ExplainReason = 38
+	// Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
+	ExplainReason_EXPLAIN_REASON_MERGED ExplainReason = 39
 	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
 	// job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
@@ -129,6 +133,8 @@ var (
 		35: "EXPLAIN_REASON_CANCELLED",
 		36: "EXPLAIN_REASON_WAITS_FOR_CHILDREN",
 		37: "EXPLAIN_REASON_WAITS_FOR_SIGNAL",
+		38: "EXPLAIN_REASON_WAITS_FOR_KEY",
+		39: "EXPLAIN_REASON_MERGED",
 		40: "EXPLAIN_REASON_NOT_DUE",
 		41: "EXPLAIN_REASON_JITTER",
 		42: "EXPLAIN_REASON_FIRE_BACKLOG",
@@ -175,6 +181,8 @@ var (
 		"EXPLAIN_REASON_CANCELLED":             35,
 		"EXPLAIN_REASON_WAITS_FOR_CHILDREN":    36,
 		"EXPLAIN_REASON_WAITS_FOR_SIGNAL":      37,
+		"EXPLAIN_REASON_WAITS_FOR_KEY":         38,
+		"EXPLAIN_REASON_MERGED":                39,
 		"EXPLAIN_REASON_NOT_DUE":               40,
 		"EXPLAIN_REASON_JITTER":                41,
 		"EXPLAIN_REASON_FIRE_BACKLOG":          42,
@@ -644,7 +652,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\x9f\v\n" +
+	"errorClass*\xdc\v\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -669,7 +677,9 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"\x15EXPLAIN_REASON_FAILED\x10\"\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_CANCELLED\x10#\x12%\n" +
 	"!EXPLAIN_REASON_WAITS_FOR_CHILDREN\x10$\x12#\n" +
-	"\x1fEXPLAIN_REASON_WAITS_FOR_SIGNAL\x10%\x12\x1a\n" +
+	"\x1fEXPLAIN_REASON_WAITS_FOR_SIGNAL\x10%\x12 \n" +
+	"\x1cEXPLAIN_REASON_WAITS_FOR_KEY\x10&\x12\x19\n" +
+	"\x15EXPLAIN_REASON_MERGED\x10'\x12\x1a\n" +
 	"\x16EXPLAIN_REASON_NOT_DUE\x10(\x12\x19\n" +
 	"\x15EXPLAIN_REASON_JITTER\x10)\x12\x1f\n" +
 	"\x1bEXPLAIN_REASON_FIRE_BACKLOG\x10*\x12\x1e\n" +

@@ -5,43 +5,38 @@ command carries the grant's queues, and the state machine refuses it.
 """
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 
-from raftsched.api.access.guard import call_of, observe
+from raftsched.api.access.guard import call_of
 from raftsched.api.access.request_scope import check_queue
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
-from raftsched.state.queries.jobs import DEFAULT_NAME, get_job
-from raftsched.store import rows
-from raftsched.store.environment import Store, View
+from raftsched.state.queries.jobs import DEFAULT_NAME, get_job, waiting_job_of_key
+from raftsched.store.environment import View
 from raftsched.store.jobs import key_rows
 from raftsched.v1 import job_pb2
-from raftsched.v1.access_pb2 import Grant
+from raftsched.v1.access_pb2 import ACCESS_MODE_OBSERVE, Grant
 
 _KeyUse = job_pb2.Job | job_pb2.CancelJobsByKeyRequest
 
 
-def allowed_queues(context: RpcContext, store: Store, uses: Iterable[_KeyUse]) -> Sequence[str]:
+async def allowed_queues(gate: CoreGate, context: RpcContext, uses: Iterable[_KeyUse]) -> Sequence[str]:
     """Returns the queues for the command; none if all are allowed. In OBSERVE mode, records the likely refusal."""
-
-    def rehearse(grant: Grant) -> str:
-        if grants.ANY not in grant.queues:
-            with store.read() as view:
-                for use in uses:
-                    _check(grant, view, use)
-        return ""
-
-    observe(context, rehearse)
-    grant = call.binding if (call := call_of(context)) else None
-    if grant is None or grants.ANY in grant.queues:
+    call = call_of(context)
+    if call is None or (grant := call.identity.grant) is None or grants.ANY in grant.queues:
         return ()
+    if call.mode == ACCESS_MODE_OBSERVE:
+        with call.guard.recording_refusals(call):
+            await gate.read(partial(_rehearse, grant, uses), job_pb2.ReadOptions(), context)
     # In a command, no queues means all queues. So a grant without queues gets a name that no queue has.
-    return grant.queues or [""]
+    return (grant.queues or [""]) if call.binding else ()
 
 
-def _check(grant: Grant, view: View, use: _KeyUse) -> None:
-    spares_begun = isinstance(use, job_pb2.Job) and use.if_running <= job_pb2.IF_RUNNING_QUEUE
-    for job_id in key_rows.unfinished_jobs(view, use.namespace or DEFAULT_NAME, use.handler, use.key):
-        if job := get_job(view, job_id):
-            has_begun = job.last_execution_row and rows.ExecutionRow.unpack(job.last_execution_row).token
-            if not (spares_begun and has_begun):
-                check_queue(grant, job.profile.queue)
+def _rehearse(grant: Grant, uses: Iterable[_KeyUse], view: View) -> None:
+    for use in uses:
+        spares_begun = isinstance(use, job_pb2.Job) and use.if_running <= job_pb2.IF_RUNNING_QUEUE
+        key = use.namespace or DEFAULT_NAME, use.handler, use.key
+        for job in [waiting_job_of_key(view, *key)] if spares_begun else key_rows.unfinished_jobs(view, *key):
+            if job and (record := get_job(view, job)):
+                check_queue(grant, record.profile.queue)

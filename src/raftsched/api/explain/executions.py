@@ -4,6 +4,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 """
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
+from raftsched.api.explain.job_keys import explain_deferred
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
@@ -34,6 +35,8 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = why_ready_waits(ctx, row, f"{subject} waits")
         case ExecutionState.LEASED | ExecutionState.RUNNING:
             found = [_running(ctx, record, subject)]
+        case ExecutionState.SNOOZED if not row.token:
+            found = explain_deferred(ctx, row, subject)
         case ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
             found = [explain_wait(ctx, record, record.waiting, subject)]
         case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= ctx.now_ms:
@@ -110,7 +113,8 @@ def _cancelled(
         return make_explanation(
             "START_DEADLINE", f"{subject} missed its start deadline of {deadline} {LATE_CAUSES}", LATE_REMEDY
         )
-    replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
+    is_replaceable = settings.has_key or settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE
+    replaced = ", or replaced by a newer run" if is_replaceable else ""
     return cancelled_with_tree(ctx, row.job, subject) or make_explanation(
         "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail shows who did it", f"audit --job {row.job}"
     )

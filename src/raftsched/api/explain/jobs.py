@@ -9,6 +9,7 @@ from itertools import islice
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.context import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.job_keys import explain_job_ahead
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
 from raftsched.api.explain.occurrences import explain_annotations, explain_occurrence
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
@@ -99,7 +100,8 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         return [retired]
     match job.row.state:
         case rows.JOB_WAITING:
-            return _waiting(ctx, job, name)
+            own, ahead = _waiting(ctx, job, name), explain_job_ahead(ctx, job.id, name)
+            return own + ahead if reason_of(own[0]) in _NORMAL_REASONS else ahead + own
         case rows.JOB_PAUSED | rows.JOB_BLOCKED_PAUSED:
             record = last_pause(ctx.view, job.id, job.paused_ms)
             paused = pause_words(ctx, job.paused_ms, caller_name(record.caller) if record else "", job.pause_note)
@@ -107,6 +109,7 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
             found = make_explanation("JOB_PAUSED", f"{name} {paused}", f"resume the {kind}", f"{kind} resume {number}")
         case rows.JOB_CANCELLED:
             summary = f"{name} was cancelled on {ctx.at(job.row.cancelled_ms)}"
+            summary += ", by a caller or by a newer send with its key" if job.key else ""
             found = cancelled_with_tree(ctx, job.id, name) or make_explanation(
                 "CANCELLED", summary, "register the job again", f"audit --job {job.id}"
             )

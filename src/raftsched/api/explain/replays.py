@@ -1,7 +1,7 @@
 """Determines whether a dead letter can be replayed, so that `raftsched why` suggests only commands that will work.
 
 A dead letter cannot be replayed once it has been discarded or replayed, once its job is cancelled or deleted, or once
-its tree of parents and children is cancelled.
+its tree of parents and children is cancelled. Nor can it be replayed while a job with its job key waits.
 """
 
 from raftsched.api.explain.context import ExplainContext
@@ -9,10 +9,12 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import is_in_cancelled_tree
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
+from raftsched.state.queries.jobs import waiting_job_of_key
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.steps import take
-from raftsched.store import rows
+from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
+from raftsched.store.jobs import key_rows
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # The budget of the search for similar dead letters, in cost units of roughly one microsecond.
@@ -34,12 +36,15 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if is_in_cancelled_tree(ctx.view, row.job, record.id):
         remedy = "its tree of jobs was cancelled, so it cannot be replayed; discard it"
         return remedy, f"dead-letter discard {record.id}"
+    if waiting := _waiting_with_same_key(ctx, row.job, row.profile):
+        remedy = f"job {waiting} has the same key and waits to run, so it cannot be replayed now; discard it"
+        return remedy, f"dead-letter discard {record.id}"
     if record.children and record.children.failed:
         remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
         return remedy, f"execution tree {record.id} --failed"
     if level_of(ctx.view) >= levels.LEVEL_4 and last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
-    if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
+    if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.LEVEL_2:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
     refusing = _jobs_of_unreplayable(ctx, ctx.profile(row.profile).message.namespace, record.failure.id)
@@ -58,6 +63,11 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
     return not (_is_cancelled_or_gone(ctx, record.row.job) or is_in_cancelled_tree(ctx.view, record.row.job, record.id))
+
+
+def _waiting_with_same_key(ctx: ExplainContext, job: int, profile: int) -> int:
+    settings, key = ctx.profile(profile).message, key_rows.of_job(ctx.view, keys.pack_id(job)).text
+    return waiting_job_of_key(ctx.view, settings.namespace, settings.handler, key)
 
 
 def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:

@@ -15,6 +15,7 @@ from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.job_keys import explain_sends
 from raftsched.api.explain.jobs import explain_job, explain_unfinished
 from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
 from raftsched.api.explain.queues import explain_queue
@@ -97,7 +98,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 record = get_execution(view, request.execution_id)
                 if record is None:
                     raise ExecutionNotFound(field="execution_id", execution_id=str(request.execution_id))
-                return explain_execution(context_for(get_job(view, record.row.job)), record)
+                ctx = context_for(job := get_job(view, record.row.job))
+                return explain_execution(ctx, record) + explain_sends(ctx, job)
             job = requested_job(view, request)
             ctx = context_for(job)
             earlier = _predecessors(view, request, job)
@@ -108,7 +110,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
             else:
                 found = explain_job(ctx, job) + [one for old in earlier for one in explain_unfinished(ctx, old)]
                 found += [one for old in earlier for one in explain_backfill(ctx, old)]
-                return _with_subject(found, job.id, job.profile.queue)
+                return _with_subject(found, job.id, job.profile.queue) + explain_sends(ctx, job)
             recorded = [old for old in earlier if has_records(ctx, old, period)]
             # If the job with the name was created after the period began and has no run in it, the question is probably
             # about the earlier jobs with that name. Explain those first.

@@ -173,7 +173,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     ) -> job_pb2.CancelJobsByKeyResponse:
         command = cancel_command(request)
         await require_level(levels.LEVEL_4, self._gate, context)
-        command.cancel_jobs_by_key.queues.extend(allowed_queues(context, self._core.store, [request]))
+        command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
         cancelled = await self._gate.submit(command, context)
         assert isinstance(cancelled, JobsCancelled)
         return job_pb2.CancelJobsByKeyResponse(job_ids=cancelled.job_ids, index=self._gate.response_index)
@@ -212,7 +212,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             # If the level stays too low, the gate refuses only the commands with keys.
             with suppress(NodeTooOld):
                 await require_level(levels.LEVEL_4, self._gate, context)
-            if queues := allowed_queues(context, self._core.store, jobs):
+            if queues := await allowed_queues(self._gate, context, jobs):
                 for policy in (policy for one in keyed for policy in one.policies):
                     policy.queues.extend(queues)
 

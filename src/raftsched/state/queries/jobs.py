@@ -89,6 +89,16 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
     return job_record(view, job, job_row)
 
 
+def waiting_job_of_key(view: View, namespace: str, handler: str, key: str) -> int:
+    """Returns the job key's unfinished job that was never leased, or 0."""
+    for job in key_rows.unfinished_jobs(view, namespace, handler, key)[-1:]:
+        job_row = job_table.get(view, keys.pack_id(job))
+        execution_row = job_row and last_execution_row(view, job_row)
+        if not execution_row or not any(execution_row[rows.EXECUTION_TOKEN]):
+            return job
+    return 0
+
+
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """Returns the newest job that took this name, in whatever state it is; None if there is none."""
     job_key = job_names.current_job(view, namespace, name)

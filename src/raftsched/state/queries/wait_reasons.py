@@ -1,4 +1,4 @@
-"""Explains why a due job or execution does not run, if it lacks suitable workers or is suspended in a wait."""
+"""Explains why a due job or execution does not run, if it lacks workers, is suspended, or is behind its job key."""
 
 from collections.abc import Callable, Sequence
 
@@ -12,6 +12,7 @@ from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.executions.families import Counts, Wait
+from raftsched.store.jobs import key_rows
 
 # A function that returns the distinct sets of handlers that workers offer for a queue.
 WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
@@ -22,6 +23,8 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
     if record.waiting:
         return describe_wait(view, record.id, record.waiting)
     row = record.row
+    if record.profile.has_key and row.status == ExecutionState.SNOOZED:
+        return describe_job_ahead(key_rows.job_ahead(view, row.job))
     if row.status != ExecutionState.PENDING:
         return ""
     reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
@@ -36,8 +39,12 @@ def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
     reason = execution_wait_reason(view, worker_groups_of, newest) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
-        return _lack_of_workers(worker_groups_of, job.profile)
+        return describe_job_ahead(key_rows.job_ahead(view, job.id)) or _lack_of_workers(worker_groups_of, job.profile)
     return reason
+
+
+def describe_job_ahead(ahead: int) -> str:
+    return f"waits for the end of job {ahead}, which has the same key" if ahead else ""
 
 
 def describe_wait(view: View, execution: int, wait: Wait) -> str:

@@ -9,24 +9,26 @@ must delete with the record.
 """
 
 from collections.abc import Callable, Iterable, Sequence, Set
+from itertools import compress
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
-from raftsched.state.results import BulkActionCreated, Result
+from raftsched.state.results import BulkActionCreated, CreatedEach, JobsCreated, Result
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.replacement import retirement
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.environment import Table
-from raftsched.store.jobs import declared_keys, job_table, predecessors
+from raftsched.store.jobs import declared_keys, job_table, key_rows, predecessors
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
 _SECTION_SUBJECTS = 200
+_MAX_MERGED_IDS = 10
 # These actions give a name to a job or free it. Their records are indexed by name, to show the name's history.
 _ACTIONS_INDEXED_BY_NAME = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
@@ -57,8 +59,11 @@ def apply_recorded(
     created = context.state.jobs - newest_job
     if jobs or created:
         record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
+    if absorbing := _merged_into(result):
+        record.changes.add(field="merged_into", after=", ".join(map(str, absorbing[:_MAX_MERGED_IDS])))
+        record.changes[-1].after += ", …" if len(absorbing) > _MAX_MERGED_IDS else ""
     if not (is_create and record.namespace):
-        namespaces |= namespaces_of(context, range(newest_job + 1, context.state.jobs + 1))
+        namespaces |= namespaces_of(context, [*absorbing, *range(newest_job + 1, context.state.jobs + 1)])
     shared = _assign_namespace(context, record, operation, namespaces)
     if is_create and not command.create_jobs.schedules:
         _put(context, context.tables.audit_creates, context.token, record, created)
@@ -131,11 +136,20 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
         case command_pb2.Ensure():
             first, count = operation.declaration.id, operation.declaration.count
             return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
+        case command_pb2.CancelJobsByKey():
+            return key_rows.unfinished_jobs(context.writer, operation.namespace, operation.handler, operation.key)
         case command_pb2.CancelBackfill():
             value = context.writer.get(context.tables.backfills, backfill_key(operation.backfill))
             return [BackfillRow.unpack(value).job] if value is not None else []
     job = getattr(operation, "job", None)
     return [job] if job and isinstance(job, int) else []
+
+
+def _merged_into(result: Result) -> list[int]:
+    """Returns the jobs into which a create has merged sends. They are not subjects, since sends can be very many."""
+    results = result.results if isinstance(result, CreatedEach) else [result]
+    merging = [one for one in results if isinstance(one, JobsCreated) and one.merged and not one.existed]
+    return sorted({job for one in merging for job in compress(one.job_ids, one.merged)})
 
 
 def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:

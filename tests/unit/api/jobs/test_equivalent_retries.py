@@ -11,7 +11,13 @@ from tests.unit.api.support import Api
 
 
 def as_returned(job: Job) -> JobSpec:
-    names = {field.name for field in dataclasses.fields(JobSpec)} - {"delay", "name", "if_waiting", "if_running", "max_delay"}
+    names = {field.name for field in dataclasses.fields(JobSpec)} - {
+        "delay",
+        "name",
+        "if_waiting",
+        "if_running",
+        "max_delay",
+    }
     return JobSpec(**{name: getattr(job, name) for name in names})
 
 

@@ -76,6 +76,18 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
             assert one.machine.digest == other.machine.digest
 
 
+def test_both_forms_have_the_same_job_keys() -> None:
+    rng = random.Random(1)
+    policies: list[dict[str, Any]] = [{}, {"if_waiting": 2}, {"if_running": 3}, {"max_delay": {}}]
+    for _ in range(20):
+        jobs = [any_job(rng), *(job(key=rng.choice("aäb"), **rng.choice(policies)) for _ in range(3))]
+        rng.shuffle(jobs)
+        singly, packed = command(jobs, 1), command(jobs, 2)
+        assert packed.HasField("packed")
+        assert packed.job_keys.keys == [one.key for one in jobs]
+        assert (singly.job_keys, singly.fingerprint) == (packed.job_keys, packed.fingerprint)
+
+
 def test_job_parts_has_the_field_numbers_of_job_and_every_kind_of_schedule() -> None:
     whole, parts = job_pb2.Job.DESCRIPTOR, JobParts.DESCRIPTOR
     assert all(field.number == whole.fields_by_name[field.name].number for field in parts.fields)
@@ -145,6 +157,19 @@ def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
         (job(run_at=None, cron={"expression": "@daily"}, name=""), ".name"),
         (job(run_at=None, cron=job_pb2.Cron.FromString(DAILY + UNKNOWN_FIELD)), ".cron"),
         (job(id=1), ".id"),
+        (job(key="a\n"), ".key"),
+        (job(key="k" * (limits.JOB_KEY_MAX_LENGTH + 1)), ".key"),
+        (job(key="k", name="n"), ".key"),
+        (job(key="k", run_at=None, cron={"expression": "@daily"}), ".key"),
+        (job(key="k", interval={"every": {"seconds": 5}}), ".key"),
+        (job(key="k", dependencies={"job_ids": [1]}), ".key"),
+        (job(if_waiting=1), ".if_waiting"),
+        (job(if_running=1), ".if_running"),
+        (job(max_delay={}), ".max_delay"),
+        (job(key="k", if_waiting=9), ".if_waiting"),
+        (job(key="k", if_running=-1), ".if_running"),
+        (job(key="k", if_waiting=2, max_delay={}), ".max_delay"),
+        (job(key="k", delay={"seconds": 2}, max_delay={"seconds": 1}), ".max_delay"),
         (job(priority=10), ".priority"),
         (job(tenant="a\n"), ".tenant"),
         (job(tenant="t" * (limits.TENANT_MAX_LENGTH + 1)), ".tenant"),

@@ -1,0 +1,40 @@
+"""Explains what a job key does to a job: the wait for the job ahead or for a newer time, and the merged sends."""
+
+from raftsched.api.explain.context import ExplainContext, make_explanation
+from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.wait_reasons import describe_job_ahead
+from raftsched.store import rows
+from raftsched.store.jobs import key_rows
+from raftsched.v1.explain_pb2 import Explanation
+
+
+def explain_job_ahead(ctx: ExplainContext, job: int, subject: str) -> list[Explanation]:
+    """Returns [] unless another job of the key must end first."""
+    if not (ahead := key_rows.job_ahead(ctx.view, job)):
+        return []
+    summary, remedy = f"{subject} {describe_job_ahead(ahead)}", "see what that job is doing"
+    return [make_explanation("WAITS_FOR_KEY", summary, remedy, f"why {ahead}", blocking_job_ids=[ahead])]
+
+
+def explain_deferred(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
+    """Explains an execution that is SNOOZED although it was never leased."""
+    profile = ctx.profile(row.profile)
+    if not (found := explain_job_ahead(ctx, row.job, subject)):
+        if row.changed_ms <= ctx.now_ms:
+            waits = f"{subject} is due, and waits"
+            return [*obstacles(ctx, profile, waits), make_explanation("FIRE_BACKLOG", f"{waits} to be fired")]
+        summary = f"{subject} got the time of a newer send, and is not due until {ctx.ahead(row.changed_ms)}"
+        remedy = "send its key without a delay to run it now"
+        found = [make_explanation("NOT_DUE", summary, remedy, until_ms=row.changed_ms)]
+    settings = profile.message
+    found += lasting_obstacles(ctx, settings.queue, settings.handler, "it would then wait", settings.namespace)
+    return found
+
+
+def explain_sends(ctx: ExplainContext, job: JobRecord | None) -> list[Explanation]:
+    """Returns [] unless sends were merged into the job."""
+    if job is None or job.sends <= 1:
+        return []
+    summary = f'{ctx.job(job.id)} stands for {job.sends:,} sends with the key "{job.key}"'
+    return [make_explanation("MERGED", summary, job_id=job.id, queue=job.profile.queue)]

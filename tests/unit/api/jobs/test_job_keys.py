@@ -1,0 +1,140 @@
+"""Job keys through the API: the three creates, retries, refusals, roles, the audit trail and `why`."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from google.rpc.code_pb2 import Code
+
+from raftsched.api.calls import level_wait
+from raftsched.api.children.commands import ParentSettings, page_of
+from raftsched.client import AccessMode, Client, IdempotencyConflict, PermissionDenied, Role
+from raftsched.model import levels
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.api.access.support import bearer, two_teams
+from tests.unit.api.explain.support import why
+from tests.unit.api.harness import Harness
+from tests.unit.api.http.support import serving_http
+from tests.unit.api.support import START_MS, Api, running_api
+
+
+def job(key: str, **fields: Any) -> job_pb2.Job:
+    return job_pb2.Job(handler="h", delay={}, key=key, **fields)
+
+
+async def bulk(api: Api, *jobs: job_pb2.Job, **options: Any) -> list[str | tuple[int, bool]]:
+    request = job_pb2.BulkCreateJobsRequest(requests=[{"job": one} for one in jobs])
+    outcomes = (await api.jobs.BulkCreateJobs(request, **options)).outcomes
+    return [
+        Code.Name(one.error.code) if one.error.code else (one.created.job.id, one.created.merged) for one in outcomes
+    ]
+
+
+async def test_sends_are_decided_in_order_and_by_their_own_settings(api: Api, sdk: Client) -> None:
+    jobs = [job("k", payload=b"1"), job(""), job("k", payload=b"2"), job("k", if_waiting="IF_WAITING_KEEP")]
+    assert await bulk(api, *jobs) == [(1, False), (2, False), (1, True), (1, True)]
+    assert (await sdk.get(1)).payload == b"2"
+    for existed in (False, True):
+        batch = await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs[::-1], request_id="r"))
+        assert (batch.job_ids, batch.merged, batch.existed) == ([1, 1, 3, 1], [True, True, False, True], existed)
+    api.core.fire()
+    last = await sdk.create("h", key="k", if_waiting="keep")
+    assert (last.key, last.sends, last.merged, last.payload, last.state) == ("k", 7, True, b"1", "ACTIVE")
+
+
+async def test_a_request_id_covers_the_key_and_its_settings(sdk: Client) -> None:
+    await sdk.create("h", key="k", request_id="r")
+    again = await sdk.create("h", key="k", if_waiting="replace", if_running="queue", request_id="r")
+    assert (again.sends, again.merged) == (1, False)
+    others: list[Any] = [{"key": None}, {"key": "l"}, {"if_waiting": "keep"}, {"if_running": "skip"}, {"max_delay": 0}]
+    for other in others:
+        with pytest.raises(IdempotencyConflict):
+            await sdk.create("h", request_id="r", **{"key": "k"} | other)
+
+
+async def test_rest_merges_updates_and_cancels_and_refuses_odd_combinations(api: Api) -> None:
+    key = {"handler": "h", "key": "k"}
+    send = key | {"delay": "5s"}
+    async with serving_http(api) as http:
+        await http.ok("POST /api/jobs", send)
+        assert (await http.ok("POST /api/jobs", send | {"max_delay": "60s", "if_running": "skip"}))["merged"]
+        assert (await http.ok("PATCH /api/jobs/1", {"priority": 3}))["key"] == "k"
+        declared = {"handler": "h", "cron_expr": "@daily", "name": "n"}
+        await http.ok("POST /api/jobs:ensure", declared)
+        for line, body, words in (
+            ("PATCH /api/jobs/1", {"key": "l"}, "cannot be changed"),
+            ("PATCH /api/jobs/1", {"handler": "g"}, "cannot be changed"),
+            ("PATCH /api/jobs/1", {"max_delay": "9s"}, "input only"),
+            ("PATCH /api/jobs/1", {"name": "m"}, "either a name or a key"),
+            ("PATCH /api/jobs/1", {"cron_expr": "@daily"}, "excludes cron"),
+            ("POST /api/jobs:ensure", send | {"name": "new"}, "a declared job"),
+            ("POST /api/jobs:ensure", declared | key, "a declared job"),
+            ("POST /api/jobs:ensure", declared | {"if_waiting": "keep"}, "needs a key"),
+            ("POST /api/workflows", {"nodes": [{"name": "a", "job": send}]}, "a workflow step"),
+            ("POST /api/jobs:cancel-by-key", {"handler": "h"}, "empty"),
+        ):
+            assert words in (await http.send(line, body)).json["detail"]
+        for cancelled in (["1"], []):
+            assert (await http.ok("POST /api/jobs:cancel-by-key", key))["job_ids"] == cancelled
+    with pytest.raises(InvalidField, match="a child"):
+        page_of([job("k")], ParentSettings("default", "", {}, ""), START_MS)
+
+
+async def test_an_older_cluster_refuses_only_sends_with_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(level_wait, "_TIMEOUT_S", 0)
+    async with running_api(tmp_path, level=levels.LEVEL_3) as api:
+        assert await bulk(api, job("k"), job("")) == ["FAILED_PRECONDITION", (1, False)]
+
+
+async def test_a_key_gives_no_access_to_a_queue_outside_the_grant(tmp_path: Path) -> None:
+    async with two_teams(tmp_path) as teams:
+        shell = (await teams.admin.create("h", key="k", queue="shell")).id
+        editor = await teams.client(Role.EDITOR)
+        with pytest.raises(PermissionDenied):
+            await editor.create("h", key="k")
+        with pytest.raises(PermissionDenied):
+            await editor.cancel_by_key("h", "k")
+        outcomes = await bulk(teams.api, job("l"), job("k"), job("l"), metadata=bearer(teams.tokens[0]))
+        assert outcomes == [(shell + 1, False), "PERMISSION_DENIED", (shell + 1, True)]
+        await teams.admin.set_access_mode(AccessMode.OBSERVE)
+        await editor.cancel_by_key("h", "l")
+        assert (await editor.create("h", key="k")).sends == 2
+        assert [(one.call, "queue shell" in one.message) for one in await teams.admin.refusals()] == [
+            ("CreateJob", True)
+        ]
+
+
+async def test_merged_sends_and_cancels_are_audited_once(api: Api, sdk: Client) -> None:
+    for request_id in "abbc":
+        await sdk.create("h", key="k", request_id=request_id)
+    for _ in range(2):
+        await sdk.cancel_by_key("h", "k", request_id="d")
+    async with serving_http(api) as http:
+        everything, of_job = [(await http.ok(f"GET /api/audit{query}"))["items"] for query in ("", "?job_id=1")]
+    changes = [{one["field"]: one["after"] for one in record["changes"]} for record in everything]
+    assert changes == [{"handler": "h", "key": "k"}, {"merged_into": "1"}, {"merged_into": "1"}, {}]
+    assert of_job == [everything[0], everything[-1]]
+
+
+async def test_why_follows_a_job_behind_its_key(api: Api, harness: Harness) -> None:
+    first = await harness.create(key="k")
+    leased = harness.lease_after()
+    second = await harness.create(key="k", delay=5)
+    await why(harness, second, "NOT_DUE WAITS_FOR_KEY")
+    harness.advance(seconds=5)
+    await why(harness, second, "WAITS_FOR_KEY FIRE_BACKLOG")
+    await harness.ready(key="k")
+    found = await why(harness, second, "WAITS_FOR_KEY MERGED")
+    assert [*found.blocking_job_ids] == [first]
+    assert 'stands for 2 sends with the key "k"' in found.also[0].summary
+    (run,) = (await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=second))).executions
+    assert run.wait_reason == f"waits for the end of job {first}, which has the same key"
+    assert not run.HasField("retry_time")
+    harness.core.fail(leased)
+    assert "dead-letter discard" in (await why(harness, first, "FAILED")).command
+    await why(harness, second, "FIRE_BACKLOG MERGED")
+    await harness.create(key="k", delay=5)
+    await why(harness, second, "NOT_DUE MERGED", "a newer send")
+    harness.lease_after(seconds=5)
+    assert "dead-letter replay" in (await why(harness, first, "FAILED")).command
