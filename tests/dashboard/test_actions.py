@@ -392,7 +392,14 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
 @mainly_on_a_phone
 def test_a_job_with_a_key_shows_its_sends(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
-    (job,) = {shop.call("POST", "jobs", handler="warehouse.step", key=name, delay="3600s")["job_id"] for _ in range(3)}
+    send = {"handler": "unserved", "key": name}
+    job = shop.call("POST", "jobs", **send, delay="0s")["job_id"]
+    shop.run_of(job, "PENDING")
+    shop.call("POST", "jobs", **send, delay="3600s")
     visitor.open(shop.url, f"jobs/{job}")
-    visitor.sees(name, "3 sends", within=visitor.card("Settings"))
+    visitor.sees(name, "2 sends", within=visitor.card("Settings"))
     expect(visitor.main.get_by_role("button", name="Run now")).to_have_count(0)
+    visitor.open(shop.url, f"runs/{shop.run_of(job, 'SNOOZED')}")
+    expect(visitor.card("Details")).to_be_visible()
+    expect(visitor.main.get_by_role("button", name="Retry now")).to_have_count(0)
+    shop.call("POST", "jobs:cancel-by-key", **send)

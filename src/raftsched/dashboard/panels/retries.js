@@ -8,8 +8,12 @@ import { showToast } from "../ui/toast.js";
 // The search is repeated at most this often, because scanning a long history takes a node about 30 ms.
 const SEARCH_EVERY_MS = 3000;
 
-/** @param {Api.Execution} run */
-export const isWaiting = ({ status, waiting }) => status === "FAILED" || (status === "SNOOZED" && !waiting);
+/**
+ * Whether the execution waits only for a retry. A SNOOZED execution without an attempt is deferred by its job key.
+ * @param {Api.Execution} run
+ */
+export const isWaiting = ({ status, waiting, attempt }) =>
+  status === "FAILED" || (status === "SNOOZED" && !waiting && attempt > 0);
 
 /** @param {Api.Job} job */
 export const unfinishedExecutions = ({ job_id }) =>
