@@ -15,7 +15,7 @@ from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.revoke import leave_waiting, revoke
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.job_keys import places, replacing
-from raftsched.state.rules.job_keys.decision import Decision, Occupant, occupants_of
+from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, occupants_of
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.stopping.cancellation import set_cancelled
@@ -32,6 +32,8 @@ def write_sends(
     schedules: list[InternedSchedule | None],
 ) -> JobsCreated:
     """Creates and replaces jobs as decided, with one write however many sends a job got. `end_jobs` must follow."""
+    if decision.uncontested:
+        return _write_uncontested(context, command, jobs, decision.uncontested)
     writer, tables = context.writer, context.tables
     absorbing = [decision.absorbing[job] for job in sorted(decision.absorbing)]
     if decision.new:
@@ -48,6 +50,23 @@ def write_sends(
         values = _values(jobs, replaced)
         replacing.replace(context, replaced, values, intern_profiles(context, values, command))
     return JobsCreated(decision.job_ids, existed=False, merged=decision.merged if any(decision.merged) else ())
+
+
+def _write_uncontested(
+    context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns, sends: Sequence[Send]
+) -> JobsCreated:
+    writer, tables, now_ms = context.writer, context.tables, context.now_ms
+    due_ms = [
+        asked_ms if policy.max_delay_ms is None else min(asked_ms, now_ms + policy.max_delay_ms)
+        for asked_ms, (_, _, policy) in zip(jobs.due_ms, sends, strict=True)
+    ]
+    first = write_jobs(context, replace(jobs, due_ms=due_ms), intern_profiles(context, jobs, command), [])
+    job_keys = id_columns.pack_id_range(first, len(sends))
+    extras = [key_rows.pack(digest, 1, now_ms, text) for digest, text, _ in sends]
+    writer.put_many(tables.extras, [keys.extra(job_key, keys.EXTRA_KEY) for job_key in job_keys], extras)
+    job_of = {digest: job_key for (digest, _, _), job_key in zip(sends, job_keys, strict=True)}
+    writer.put_many(tables.job_keys, digests := sorted(job_of), [*map(job_of.__getitem__, digests)])
+    return JobsCreated([*range(first, first + len(sends))], existed=False)
 
 
 def end_jobs(context: ApplyContext, decision: Decision) -> None:

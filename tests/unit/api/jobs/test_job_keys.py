@@ -11,6 +11,7 @@ from raftsched.api.children.commands import ParentSettings, page_of
 from raftsched.client import AccessMode, Client, IdempotencyConflict, PermissionDenied, Role
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
+from raftsched.state.rules.job_keys import decision
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.api.access.support import bearer, two_teams
 from tests.unit.api.explain.support import why
@@ -41,6 +42,25 @@ async def test_sends_are_decided_in_order_and_by_their_own_settings(api: Api, sd
     api.core.fire()
     last = await sdk.create("h", key="k", if_waiting="keep")
     assert (last.key, last.sends, last.merged, last.payload, last.state) == ("k", 7, True, b"1", "ACTIVE")
+
+
+async def test_the_fast_path_for_unused_keys_writes_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def jobs(*keys: str) -> list[Any]:
+        late = {"handler": "g", "key": keys[0], "run_at": {"seconds": START_MS // 1000 + 60}}
+        return [late | {"max_delay": {"seconds": 5}}, *(job(key, payload=b"p", labels={"a": key}) for key in keys)]
+
+    outcomes = []
+    for fewest in (1, 1_000):
+        monkeypatch.setattr(decision, "UNCONTESTED_FROM", fewest)
+        async with running_api(tmp_path / str(fewest)) as api:
+            responses = [
+                await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs(*keys), request_id=str(keys)))
+                for keys in ("abc", "abc", "cd", "ee", ("f", ""))
+            ]
+            each: Any = [{"job": one, "request_id": str(at)} for at, one in enumerate(jobs(*"xy"))]
+            last = await api.jobs.BulkCreateJobs(job_pb2.BulkCreateJobsRequest(requests=each))
+            outcomes.append((responses, last, api.core.machine.digest))
+    assert outcomes[0] == outcomes[1]
 
 
 async def test_a_request_id_covers_the_key_and_its_settings(sdk: Client) -> None:

@@ -13,6 +13,9 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
 
+# The fewest sends that take the fast path for unused keys. Both paths make the same writes.
+UNCONTESTED_FROM = 100
+
 
 @dataclass(frozen=True, slots=True)
 class Policy:
@@ -89,8 +92,9 @@ class Decision:
     """The combined outcome of a command's sends. Raises PermissionDenied."""
 
     def __init__(self, context: ApplyContext, jobs: JobColumns, profiles: Profiles, sends: Sequence[Send]) -> None:
+        digests = sorted({digest for digest, _, _ in sends} - {b""})
         # The jobs that each key has afterwards. No list is empty.
-        self.places = occupants_of(context, sorted({digest for digest, _, _ in sends} - {b""}))
+        self.places = occupants_of(context, digests)
         # For each send: the job that does its work, and whether it was merged.
         self.job_ids: list[int] = []
         self.merged: list[bool] = []
@@ -100,6 +104,11 @@ class Decision:
         self.absorbing: dict[int, Occupant] = {}
         # The jobs to skip or to cancel. They may also be new or absorbing.
         self.ended: list[Occupant] = []
+        # All sends, if each has a different key that no job has. Each then makes a job, without an Occupant.
+        self.uncontested = sends if not self.places and len(digests) == len(sends) >= UNCONTESTED_FROM else ()
+        if self.uncontested:
+            self.merged = [False] * len(sends)
+            return
 
         now_ms, first = context.now_ms, context.state.jobs + 1
         settings = [((profile.queue,), profile.start_deadline_ms) for profile in profiles]
