@@ -66,3 +66,26 @@ async def test_a_wait_for_a_signal_shows_its_name_and_timeout(api: Api, harness:
     parent = await start(api, harness.client)
     await parent.suspend(signal="paid", timeout={"seconds": 60})
     await why(harness, parent.job, "WAITS_FOR_SIGNAL", '"paid"', "times out", "in 1m")
+
+
+async def test_why_follows_a_job_behind_its_key(api: Api, harness: Harness) -> None:
+    first = await harness.create(key="k")
+    leased = harness.lease_after()
+    second = await harness.create(key="k", delay=5)
+    await why(harness, second, "NOT_DUE WAITS_FOR_KEY")
+    harness.advance(seconds=5)
+    await why(harness, second, "WAITS_FOR_KEY FIRE_BACKLOG")
+    await harness.ready(key="k")
+    found = await why(harness, second, "WAITS_FOR_KEY MERGED")
+    assert [*found.blocking_job_ids] == [first]
+    assert 'stands for 2 sends with the key "k"' in found.also[0].summary
+    (run,) = (await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=second))).executions
+    assert run.wait_reason == f"waits for the end of job {first}, which has the same key"
+    assert not run.HasField("retry_time")
+    harness.core.fail(leased)
+    assert "dead-letter discard" in (await why(harness, first, "FAILED")).command
+    await why(harness, second, "FIRE_BACKLOG MERGED")
+    await harness.create(key="k", delay=5)
+    await why(harness, second, "NOT_DUE MERGED", "a newer send")
+    harness.lease_after(seconds=5)
+    assert "dead-letter replay" in (await why(harness, first, "FAILED")).command

@@ -1,4 +1,4 @@
-"""Job keys through the API: the three creates, retries, refusals, roles, the audit trail and `why`."""
+"""Job keys through the API: the three creates, retries, refusals, roles and the audit trail."""
 
 from pathlib import Path
 from typing import Any
@@ -12,10 +12,8 @@ from raftsched.client import AccessMode, Client, IdempotencyConflict, Permission
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.job_keys import decision
-from raftsched.v1 import execution_pb2, job_pb2
+from raftsched.v1 import job_pb2
 from tests.unit.api.access.support import bearer, two_teams
-from tests.unit.api.explain.support import why
-from tests.unit.api.harness import Harness
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import START_MS, Api, running_api
 
@@ -135,26 +133,3 @@ async def test_merged_sends_and_cancels_are_audited_once(api: Api, sdk: Client) 
     changes = [{one["field"]: one["after"] for one in record["changes"]} for record in everything]
     assert changes == [{"handler": "h", "key": "k"}, {"merged_into": "1"}, {"merged_into": "1"}, {}]
     assert of_job == [everything[0], everything[-1]]
-
-
-async def test_why_follows_a_job_behind_its_key(api: Api, harness: Harness) -> None:
-    first = await harness.create(key="k")
-    leased = harness.lease_after()
-    second = await harness.create(key="k", delay=5)
-    await why(harness, second, "NOT_DUE WAITS_FOR_KEY")
-    harness.advance(seconds=5)
-    await why(harness, second, "WAITS_FOR_KEY FIRE_BACKLOG")
-    await harness.ready(key="k")
-    found = await why(harness, second, "WAITS_FOR_KEY MERGED")
-    assert [*found.blocking_job_ids] == [first]
-    assert 'stands for 2 sends with the key "k"' in found.also[0].summary
-    (run,) = (await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=second))).executions
-    assert run.wait_reason == f"waits for the end of job {first}, which has the same key"
-    assert not run.HasField("retry_time")
-    harness.core.fail(leased)
-    assert "dead-letter discard" in (await why(harness, first, "FAILED")).command
-    await why(harness, second, "FIRE_BACKLOG MERGED")
-    await harness.create(key="k", delay=5)
-    await why(harness, second, "NOT_DUE MERGED", "a newer send")
-    harness.lease_after(seconds=5)
-    assert "dead-letter replay" in (await why(harness, first, "FAILED")).command
