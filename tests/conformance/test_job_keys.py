@@ -31,7 +31,7 @@ async def test_sends_with_one_key_share_a_job(sdk: list[str], language: str, nod
             f"{begun.id} true",  # the key r, with if_running=skip
             f"{b.id} {c.id} {b.id}",  # the batch b1, c1, b2
             f"[{c.id}]",  # a cancel of the key c
-            "error INVALID_FIELD key",  # an empty key
+            "error INVALID_FIELD " + ("job.key" if language == "python" else "key"),  # an empty key
         ]
         assert (a.key, a.payload, a.sends, a.concurrency_rate_per_s) == ("a", b"a2", 3, 2.5)
         assert a.next_run_time == a.create_time + timedelta(hours=1)
