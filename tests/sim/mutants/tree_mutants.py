@@ -4,8 +4,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from raftsched.state.rules.children import cancelling, waiting
-from raftsched.store.executions import families
+from raftsched.state.rules.children import waiting
+from raftsched.store.executions import families, trees
 
 
 def forgets_an_early_wake_up() -> AbstractContextManager[Any]:
@@ -26,4 +26,4 @@ def forgets_the_key_of_a_spawn() -> AbstractContextManager[Any]:
 
 def leases_below_a_cancel() -> AbstractContextManager[Any]:
     """A descendant can be leased until the steps of the cancel reach it."""
-    return mock.patch.object(cancelling, "are_cancelled", return_value=False)
+    return mock.patch.object(trees, "are_cancelled", return_value=False)

@@ -7,13 +7,15 @@ its tree of parents and children is cancelled. Nor can it be replayed while a jo
 from raftsched.api.explain.context import ExplainContext
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.children import is_in_cancelled_tree
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
 from raftsched.state.queries.jobs import waiting_job_of_key
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.steps import take
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
+from raftsched.store.executions import trees
+from raftsched.store.executions.replays import latest_replay
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import key_rows
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
@@ -33,7 +35,7 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if _is_cancelled_or_gone(ctx, row.job):
         remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
-    if is_in_cancelled_tree(ctx.view, row.job, record.id):
+    if _is_in_cancelled_tree(ctx, row.job, record.id):
         remedy = "its tree of jobs was cancelled, so it cannot be replayed; discard it"
         return remedy, f"dead-letter discard {record.id}"
     if waiting := _waiting_with_same_key(ctx, row.job, row.profile):
@@ -57,12 +59,14 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
 
 def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     """Whether a failed execution can still succeed through a replay. Follows the chain of replays to the latest one."""
-    record = get_execution(ctx.view, execution)
-    while record is not None and record.row.replayed_as not in (0, rows.DISCARDED):
-        record = get_execution(ctx.view, record.row.replayed_as)
+    record = get_execution(ctx.view, latest_replay(ExecutionReader(ctx.view), execution)[0])
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
-    return not (_is_cancelled_or_gone(ctx, record.row.job) or is_in_cancelled_tree(ctx.view, record.row.job, record.id))
+    return not (_is_cancelled_or_gone(ctx, record.row.job) or _is_in_cancelled_tree(ctx, record.row.job, record.id))
+
+
+def _is_in_cancelled_tree(ctx: ExplainContext, job: int, execution: int) -> bool:
+    return trees.refuses_replay(ctx.view, ExecutionReader(ctx.view), job, execution)
 
 
 def _waiting_with_same_key(ctx: ExplainContext, job: int, profile: int) -> int:
@@ -81,5 +85,5 @@ def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> se
     similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
     found = take(similar, limit=_MAX_COST, max_cost=_MAX_COST).items
     jobs = {execution: rows.number_at(row, rows.EXECUTION_JOB) for execution, row in found}
-    in_cancelled_trees = {job for execution, job in jobs.items() if is_in_cancelled_tree(ctx.view, job, execution)}
+    in_cancelled_trees = {job for execution, job in jobs.items() if _is_in_cancelled_tree(ctx, job, execution)}
     return in_cancelled_trees | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}

@@ -20,7 +20,7 @@ from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import families
+from raftsched.store.executions import families, trees
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -106,7 +106,12 @@ def _check(
     # If the job's row is missing, the job was deleted and its history is still being removed.
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
-    if replaying.is_refused(context, rows.number_at(execution_row, rows.EXECUTION_JOB), keys.unpack_id(execution_key)):
+    if trees.refuses_replay(
+        context.writer,
+        context.executions,
+        rows.number_at(execution_row, rows.EXECUTION_JOB),
+        keys.unpack_id(execution_key),
+    ):
         raise IllegalTransition(
             "this dead letter belongs to a tree of jobs that was cancelled", field=field, execution=execution
         )

@@ -17,10 +17,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
-from raftsched.state.rules.dependencies.result_readers import has_open_replay, is_finished
+from raftsched.state.rules.dependencies.result_readers import has_open_replay
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
+from raftsched.store.executions.replays import is_finished
 
 _LEASED_STATES = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()

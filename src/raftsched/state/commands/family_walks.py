@@ -12,13 +12,13 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, replaying
-from raftsched.state.rules.dependencies.result_readers import is_finished
+from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks
+from raftsched.store.executions import families, family_walks, trees
 from raftsched.store.executions.family_walks import Action, Position, Walk
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 
 # The budget of one log entry, and the most children or rows that are handled between two checks of it.
@@ -66,7 +66,7 @@ def _cancel(context: ApplyContext, walk: Walk, position: Position, budget: Budge
 def _cancel_job(context: ApplyContext, walk: Walk, position: Position, _budget: Budget) -> Position | None:
     found = list(islice(cancelling.families_from(context, walk.subject, position[0]), AT_ONCE + 1))
     for family in found[:AT_ONCE]:
-        if kept_children.is_open(context, family):
+        if trees.is_open(context.executions, family):
             cancelling.cancel_family(context, family)
     return (found[-1].id, 0) if len(found) > AT_ONCE else None
 
@@ -87,7 +87,9 @@ def _replay_children(context: ApplyContext, jobs: range) -> None:
         for key, row in context.executions.get_many(newest)
         if row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
         and not is_finished(row)
-        and not replaying.is_refused(context, rows.number_at(row, rows.EXECUTION_JOB), keys.unpack_id(key))
+        and not trees.refuses_replay(
+            context.writer, context.executions, rows.number_at(row, rows.EXECUTION_JOB), keys.unpack_id(key)
+        )
     ]
     if dead_letters:
         apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=b"".join(dead_letters)))

@@ -18,7 +18,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.retention import MAX_ROWS, forget_keys, has_old_keys
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
+from raftsched.state.rules.dependencies.result_readers import ResultReaders
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention.ages import (
@@ -34,6 +34,7 @@ from raftsched.state.rules.retention.ages import (
 from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 

@@ -15,6 +15,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families, shared_attempts
 from raftsched.store.executions.families import Counts, Family, Spawn, Wait
+from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
@@ -75,13 +76,6 @@ def awaited_spawns(view: View, execution: int, wait: Wait) -> list[Spawn]:
     return families.spawns(view, family.id, wait.after_spawn, wait.through_spawn) if family else []
 
 
-def is_in_cancelled_tree(view: View, job: int, execution: int) -> bool:
-    """Whether a cancel has reached the execution's own family, or the spawn or family in which its job is a child."""
-    siblings = families.range_of(view, job)
-    spawn = families.get_spawn(view, siblings.family, siblings.spawn) if siblings else None
-    return any(one and one.cancelled for one in (families.of_execution(view, execution), spawn, parent_of(view, job)))
-
-
 def is_being_cancelled(view: View, execution: int, spawn: int) -> bool:
     """Whether the execution has cancelled this spawn, and some of the spawn's children have yet to end."""
     family = families.of_execution(view, execution)
@@ -94,11 +88,12 @@ def is_being_cancelled(view: View, execution: int, spawn: int) -> bool:
 def find_signal(view: View, job: int, execution: int, name: str) -> tuple[int, bytes] | None:
     """Returns the job's id and the stored signal: its encoding's byte, then its value. Give a job or an execution."""
     family = None
-    while execution not in (0, rows.DISCARDED) and (stored := ExecutionReader(view).get(keys.pack_id(execution))):
-        row = rows.ExecutionRow.unpack(stored)
-        job, family, execution = row.job, families.of_execution(view, execution), row.replayed_as
-    # A recurring job's signals belong to a family, and a one-off's to the job.
-    signal = families.signal_of(view, job, family.id if family else 0, name) or families.signal_of(view, job, 0, name)
+    if execution:
+        execution, execution_row = latest_replay(ExecutionReader(view), execution)
+        if execution_row is None:
+            return None
+        job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(view, execution)
+    signal = families.signal_of(view, job, family.id if family else 0, name)
     return (job, signal) if signal else None
 
 

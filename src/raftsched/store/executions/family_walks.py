@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from raftsched.store import id_columns, keys
+from raftsched.store.environment import Reader
 from raftsched.store.executions.families import TO_WALK, WALK, key_of, scan
 from raftsched.store.writer import Writer
 
@@ -49,8 +50,8 @@ def begin(writer: Writer, index: int, walk: Walk, position: Position = (0, 0)) -
     writer.put(writer.tables.families, walk.key, id_columns.pack_ids(position))
 
 
-def position_of(writer: Writer, walk: Walk) -> Position | None:
-    value = writer.get(writer.tables.families, walk.key)
+def position_of(reader: Reader, walk: Walk) -> Position | None:
+    value = reader.get(reader.tables.families, walk.key)
     return keys.unpack_pair(value) if value else None
 
 

@@ -4,7 +4,7 @@ A cancel flags the family or the spawn, and starts a *walk*: a pass over its chi
 The walk cancels each unfinished child, and cancels that child's own family. The flags are never cleared.
 
 Invariant: no descendant of a flagged family or spawn is leased, replayed or woken. A walk may not have reached it yet,
-so the rules for those three actions check its ancestors' flags, with `is_cancelled`.
+so the rules for those three actions check its ancestors' flags, with `trees.is_cancelled`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,8 +23,8 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.stopping.cancellation import set_cancelled
 from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows, rows_beyond
-from raftsched.store.executions import families, family_walks
-from raftsched.store.executions.families import ChildRange, Family
+from raftsched.store.executions import families, family_walks, trees
+from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.jobs import job_table
 from raftsched.v1 import worker_pb2
@@ -99,23 +99,6 @@ def cancel_children(context: ApplyContext, jobs: range) -> None:
     end_all_as_revoked(context, ready)
 
 
-def is_cancelled(context: ApplyContext, family: Family) -> bool:
-    """Whether a cancel covers this family, even if no walk has reached it yet."""
-    if family.cancelled:
-        return True
-    position = family_walks.position_of(context.writer, Walk(Action.CANCEL_JOB, family.job))
-    if position and family.id <= position[0] and kept_children.is_open(context, family):
-        return True
-    return are_cancelled(context, families.range_of(context.writer, family.job))
-
-
-def are_cancelled(context: ApplyContext, children: ChildRange | None) -> bool:
-    return children is not None and (
-        families.get_spawn(context.writer, children.family, children.spawn).cancelled
-        or is_cancelled(context, families.get(context.writer, children.family))
-    )
-
-
 def without_cancelled(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
@@ -123,7 +106,7 @@ def without_cancelled(
     jobs = [rows.number_at(execution_row, rows.EXECUTION_JOB) for execution_row in execution_rows]
     cancelled: set[int] = set()
     for children, _ in families.ranges_among(context.writer, sorted(jobs)):
-        if are_cancelled(context, children):
+        if trees.are_cancelled(context.writer, context.executions, children):
             cancelled.update(children.jobs)
     each = list(zip(jobs, execution_keys, execution_rows, strict=True))
     end_all_as_revoked(context, [(key, row) for job, key, row in each if job in cancelled])
@@ -138,7 +121,7 @@ def has_open_family(context: ApplyContext, execution_key: bytes) -> bool:
     the end of its children for the end of its wait.
     """
     family = families.of_execution(context.writer, execution := keys.unpack_id(execution_key))
-    if family is None or family.execution != execution or not kept_children.is_open(context, family):
+    if family is None or family.execution != execution or not trees.is_open(context.executions, family):
         return False
     (execution_row,) = context.executions.get_all([execution_key])
     return family.children > 0 or execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
@@ -146,7 +129,7 @@ def has_open_family(context: ApplyContext, execution_key: bytes) -> bool:
 
 def keeps_children(context: ApplyContext, job: int) -> bool:
     """Whether a cancel of the job has children to reach, even if the job itself has nothing left to run."""
-    return any(one.children and kept_children.is_open(context, one) for one in _newest_families(context, job))
+    return any(one.children and trees.is_open(context.executions, one) for one in _newest_families(context, job))
 
 
 def _newest_families(context: ApplyContext, job: int) -> Iterator[Family]:
@@ -163,6 +146,6 @@ def check_deletable(context: ApplyContext, job: int) -> None:
     for family in _newest_families(context, job):
         if family_walks.exists(context.writer, Action.CANCEL, family.id):
             raise JobStateForbids("the job's children are still being cancelled; try again", job=str(job))
-        spawns = families.spawns(context.writer, family.id) if kept_children.is_open(context, family) else ()
+        spawns = families.spawns(context.writer, family.id) if trees.is_open(context.executions, family) else ()
         if any(spawn.unfinished for spawn in spawns):
             raise JobStateForbids("the job has unfinished children; cancel it first", job=str(job))

@@ -1,17 +1,9 @@
 """Carries the replay of a dead letter over to its parent's counts, and to its own family."""
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks
 from raftsched.store.executions.family_walks import Action, Walk
-
-
-def is_refused(context: ApplyContext, job: int, execution: int) -> bool:
-    """Whether the dead letter is part of a cancelled tree."""
-    if family := families.of_execution(context.writer, execution):
-        return cancelling.is_cancelled(context, family)
-    return cancelling.are_cancelled(context, families.range_of(context.writer, job))
 
 
 def on_replayed(context: ApplyContext, dead_letter: rows.ExecutionRow, execution: int, replay: int) -> None:

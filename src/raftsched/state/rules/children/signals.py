@@ -10,9 +10,10 @@ from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound,
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Signalled
-from raftsched.state.rules.children import parents, replaying
+from raftsched.state.rules.children import parents
 from raftsched.store import keys, rows
-from raftsched.store.executions import families
+from raftsched.store.executions import families, trees
+from raftsched.store.executions.replays import latest_replay
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.store.writer import has_at_least
@@ -29,7 +30,9 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     """Stores a signal. Raises InvalidField, JobNotFound, ExecutionNotFound, SignalConflict or JobStateForbids."""
     writer, table = context.writer, context.tables.families
     value = _stored_value(command)
-    execution, execution_row = _latest_replay(context, command.execution) if command.execution else (0, None)
+    execution, execution_row = latest_replay(context.executions, command.execution) if command.execution else (0, None)
+    if execution and execution_row is None:
+        raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
     job = keys.unpack_id(execution_row[rows.EXECUTION_JOB]) if execution_row else command.job
     if (job_row := job_table.get(writer, keys.pack_id(job))) is None:
         raise JobNotFound(job=str(job))
@@ -67,16 +70,6 @@ def _stored_value(command: command_pb2.SignalJob) -> bytes:
     return bytes((command.encoding,)) + command.value
 
 
-def _latest_replay(context: ApplyContext, execution: int) -> tuple[int, bytes]:
-    """Returns the id and the row of the execution, or of the replay that has taken its place."""
-    while execution_row := context.executions.get(keys.pack_id(execution)):
-        replay = rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS)
-        if replay in (0, rows.DISCARDED):
-            return execution, execution_row
-        execution = replay
-    raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
-
-
 def _can_run(context: ApplyContext, job_row: bytes, execution: int) -> bool:
     """Whether the execution, or else the one-off job, is unfinished or can be replayed."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
@@ -86,5 +79,5 @@ def _can_run(context: ApplyContext, job_row: bytes, execution: int) -> bool:
     execution = execution or rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
     row = rows.ExecutionRow.unpack(context.executions.get_all([keys.pack_id(execution)])[0])
     if row.status == ExecutionState.DEAD_LETTER:
-        return not row.replayed_as and not replaying.is_refused(context, row.job, execution)
+        return not row.replayed_as and not trees.refuses_replay(context.writer, context.executions, row.job, execution)
     return row.status not in TERMINAL

@@ -10,11 +10,11 @@ from raftsched.model.retry import WAITING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import cancelling, parents, returning, signals
+from raftsched.state.rules.children import parents, returning, signals
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
-from raftsched.store.executions import families
+from raftsched.store.executions import families, trees
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 from raftsched.store.writer import has_at_least
 from raftsched.v1.child_pb2 import (
@@ -106,7 +106,7 @@ def _evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequenc
     if wait.signal:
         if stored := families.signal_of(context.writer, family.job, family.id, wait.signal):
             return WaitChecked(WAIT_OUTCOME_DONE, counts, stored[1:], stored[0])
-    elif not (family.replaying or cancelling.is_cancelled(context, family)):
+    elif not (family.replaying or trees.is_cancelled(context.writer, context.executions, family)):
         if wait.fail_fast and any(spawn.failed and not spawn.cancelled for spawn in spawns):
             return WaitChecked(WAIT_OUTCOME_CHILD_FAILED, counts)
         if not counts.unfinished:
@@ -138,7 +138,7 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     row = rows.ExecutionRow.unpack(execution_row)
     if row.status != ExecutionState.SNOOZED or row.token != wait.token:
         return
-    if row.cancel_requested or cancelling.is_cancelled(context, family):
+    if row.cancel_requested or trees.is_cancelled(context.writer, context.executions, family):
         # Either an ancestor was cancelled, or the handler was asked to stop and returned anyway. Such a return normally
         # counts as a success, but not for a parent that had to be suspended.
         revoke(context, execution_key, execution_row, CANCEL_REASON_REQUESTED)

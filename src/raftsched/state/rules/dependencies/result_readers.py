@@ -12,8 +12,8 @@ from raftsched.model import levels
 from raftsched.model.limits import MINUTE_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import (
@@ -50,14 +50,6 @@ class Obstacle(NamedTuple):
 # For a run whose outcome is still in the dependency work queue. That queue advances with every log entry, so retention
 # examines the result again in its next step.
 _NOTIFYING = Obstacle(retry_ms=1)
-
-
-def is_finished(execution_row: bytes) -> bool:
-    """Whether the execution is terminal. A dead letter counts only after it has been replayed."""
-    status = execution_row[rows.EXECUTION_STATUS]
-    return status in IS_TERMINAL and (
-        status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
-    )
 
 
 def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> bool:

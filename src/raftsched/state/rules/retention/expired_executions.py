@@ -14,7 +14,7 @@ from heapq import heappop, heappush
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
-from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
+from raftsched.state.rules.dependencies.result_readers import ResultReaders
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import kept_children
@@ -22,6 +22,7 @@ from raftsched.state.rules.retention.ages import Defaults, end_ms, is_closed
 from raftsched.state.rules.retention.max_executions import cutoff_for
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check, Timing, waiters_of
