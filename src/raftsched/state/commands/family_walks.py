@@ -108,6 +108,10 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budg
         writer.delete_many(table, families.range_keys(children))
     if len(ranges) == AT_ONCE:
         return position
+    late = [key for key, _ in islice(families.scan(writer, families.own_key(family.id, families.LATE_FAILURE)), ROWS)]
+    writer.delete_many(table, late)
+    if len(late) == ROWS:
+        return position
     # The limits on spawns, timeouts and signals bound the rest.
     for prefix in (families.own_key(family.id), families.key_of(families.SIGNAL, family.job, family.id)):
         writer.delete_many(table, [key for key, _ in families.scan(writer, prefix)])

@@ -8,6 +8,7 @@ A family's id is that of its first execution, and stays the same over replays. T
     OWN, family u64, UPLOAD, hash of the key -> Upload
     OWN, family u64, RANGE, spawn u32, position of the last child u32 -> ChildRange
     OWN, family u64, TIMED_OUT, Wait.identity -> empty
+    OWN, family u64, LATE_FAILURE, child job u64 -> Spawn.showings u64 when the child last became a dead letter
     BY_EXECUTION, execution u64 -> family u64
     BY_JOB, parent job u64, family u64 -> empty
     BY_CHILD, last job of the range u64 -> ChildRange
@@ -37,7 +38,7 @@ from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
-SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT = b"s", b"k", b"u", b"r", b"t"
+SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
 WALK = b"K"
 # The queues sort last, so one seek shows whether there is any work.
 TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"w", b"x", b"y", b"z"
@@ -79,9 +80,9 @@ class Spawn(NamedTuple):
     created: int = 0
     succeeded: int = 0
     failed: int = 0
-    # The failures that a wait has reported to the handler, and the time of the last such wait.
+    # The failures that a wait has reported to the handler, and the number of waits that have reported new ones.
     shown: int = 0
-    shown_ms: int = 0
+    showings: int = 0
     # The parent has cancelled these children, so their failures do not count against it.
     cancelled: bool = False
     key: str = ""
@@ -258,12 +259,23 @@ def add_counts(writer: Writer, children: ChildRange, *, succeeded: int = 0, fail
         recheck_later(writer, spawn.family)
 
 
-def count_replay(writer: Writer, children: ChildRange, failed_ms: int) -> None:
-    """Counts a child of this range, which became a dead letter at `failed_ms`, as unfinished again."""
+def note_dead_letters(writer: Writer, children: ChildRange, jobs: Sequence[int]) -> None:
+    """Records that no wait has shown these new dead letters of this range, for `count_replay`.
+
+    A child without a row failed before its spawn's first showing, as most do.
+    """
+    if showings := get_spawn(writer, children.family, children.spawn).showings:
+        late = [key_of(own_key(children.family, LATE_FAILURE), job) for job in jobs]
+        writer.put_many(writer.tables.families, late, [keys.pack_id(showings)] * len(late))
+
+
+def count_replay(writer: Writer, children: ChildRange, job: int) -> None:
+    """Counts a child of this range, which is a dead letter, as unfinished again."""
     old = get_spawn(writer, children.family, children.spawn)
     if not old.failed:
         raise ImpossibleState(f"a child of family {old.family} was replayed twice")
-    was_shown = old.shown == old.failed or (old.shown > 0 and failed_ms <= old.shown_ms)
+    late = writer.get(writer.tables.families, key_of(own_key(children.family, LATE_FAILURE), job))
+    was_shown = old.showings > (keys.unpack_id(late) if late else 0)
     put_spawn(writer, old._replace(failed=old.failed - 1, shown=old.shown - was_shown))
 
 

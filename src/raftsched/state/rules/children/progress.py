@@ -1,5 +1,7 @@
 """Counts the children that end, and does a bounded part of the families' deferred work after each log entry."""
 
+from bisect import bisect_left
+
 import numpy as np
 
 from raftsched.model.transitions import ExecutionState
@@ -24,9 +26,13 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     writer = context.writer
     if not writer.has_rows(context.tables.families):
         return
-    for children, count in list(families.ranges_among(writer, np.sort(ended.batch["job"]).tolist())):
+    jobs = np.sort(ended.batch["job"]).tolist()
+    for children, count in list(families.ranges_among(writer, jobs)):
         succeeded = count if status == ExecutionState.SUCCEEDED else 0
         families.add_counts(writer, children, succeeded=succeeded, failed=count - succeeded)
+        if status == ExecutionState.DEAD_LETTER:
+            start = bisect_left(jobs, children.first)
+            families.note_dead_letters(writer, children, jobs[start : start + count])
     for family in parents.among(context, ended.batch):
         writer.delete(context.tables.families, families.wait_key(family))
         spawning.discard_uploads(context, family)

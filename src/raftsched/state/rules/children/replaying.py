@@ -14,7 +14,7 @@ def on_replayed(context: ApplyContext, dead_letter: rows.ExecutionRow, execution
     """
     writer = context.writer
     if siblings := families.range_of(writer, dead_letter.job):
-        families.count_replay(writer, siblings, dead_letter.changed_ms)
+        families.count_replay(writer, siblings, dead_letter.job)
     if family := families.of_execution(writer, execution):
         families.put(writer, family._replace(execution=replay, replaying=True))
         writer.put(writer.tables.families, families.key_of(families.BY_EXECUTION, replay), keys.pack_id(family.id))

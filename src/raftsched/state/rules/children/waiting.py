@@ -58,7 +58,7 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     if checked.outcome != WAIT_OUTCOME_SUSPEND:
         for spawn in spawns:
             if spawn.shown < spawn.failed:
-                families.put_spawn(writer, spawn._replace(shown=spawn.failed, shown_ms=context.now_ms))
+                families.put_spawn(writer, spawn._replace(shown=spawn.failed, showings=spawn.showings + 1))
         return checked
     parents.keep(context, family)
     if wait.deadline_ms <= context.now_ms:

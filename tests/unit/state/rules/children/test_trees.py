@@ -135,18 +135,39 @@ def test_a_cancel_reaches_all_descendants_and_none_starts_meanwhile(
 
 
 @pytest.mark.parametrize(("replayed", "end"), [(0, ExecutionState.DEAD_LETTER), (1, ExecutionState.SUCCEEDED)])
-def test_a_childs_replay_does_not_change_which_failure_a_wait_has_shown(node: Node, replayed: int, end: int) -> None:
+@pytest.mark.parametrize("rewind_ms", [0, 1_000])
+def test_a_childs_replay_does_not_change_which_failure_a_wait_has_shown(
+    node: Node, replayed: int, end: int, rewind_ms: int
+) -> None:
     parent = Parent(node)
     parent.spawn(2)
     children = shown, unshown = next_child(parent), next_child(parent)
     die(shown)
+    if rewind_ms:
+        node.rewind(rewind_ms)
     assert parent.check(fail_fast=True) == child_pb2.WAIT_OUTCOME_CHILD_FAILED
-    node.advance(1)
     die(unshown)
     node.want(Replayed, replay(children[replayed]))
     parent.run_children(1)
     parent.finish()
     assert parent.state == end
+
+
+def test_failures_between_two_waits_are_shown_by_the_second_and_leave_no_rows(node: Node) -> None:
+    parent = Parent(node)
+    parent.spawn(10)
+    replayed = next_child(parent)
+    parent.run_children(1, fail=True)
+    parent.check(fail_fast=True)
+    parent.run_children(7, fail=True)
+    die(replayed)
+    parent.check(fail_fast=True)
+    parent.run_children(1, fail=True)
+    node.want(Replayed, replay(replayed))
+    parent.run_children(1)
+    parent.finish()
+    assert parent.state == ExecutionState.DEAD_LETTER
+    assert remains.check(node.machine, deletes=True) == {}
 
 
 def test_the_workers_of_a_cancelled_parent_and_of_its_child_are_asked_to_stop(node: Node) -> None:
