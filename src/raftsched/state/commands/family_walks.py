@@ -67,7 +67,7 @@ def _cancel_job(context: ApplyContext, walk: Walk, position: Position, _budget: 
     found = list(islice(cancelling.families_from(context, walk.subject, position[0]), AT_ONCE + 1))
     for family in found[:AT_ONCE]:
         if trees.is_open(context.executions, family):
-            cancelling.cancel_family(context, family)
+            cancelling.cancel_parent(context, family)
     return (found[-1].id, 0) if len(found) > AT_ONCE else None
 
 

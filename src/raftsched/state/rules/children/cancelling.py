@@ -40,6 +40,14 @@ def cancel_family(context: ApplyContext, family: Family) -> None:
             family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id))
 
 
+def cancel_parent(context: ApplyContext, family: Family) -> None:
+    """Cancels an open family, and stops its handler, which a cancel's bounded search of the job may have missed."""
+    cancel_family(context, family)
+    (execution_row,) = context.executions.get_all([execution_key := keys.pack_id(family.execution)])
+    if execution_row[rows.EXECUTION_STATUS] in (ExecutionState.LEASED, ExecutionState.RUNNING):
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+
+
 def apply_cancel_children(context: ApplyContext, command: command_pb2.CancelChildren) -> Done:
     """Cancels the children of one spawn. Raises LeaseOver or InvalidField."""
     parents.leased_row(context, command.execution, command.token)

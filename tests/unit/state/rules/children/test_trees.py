@@ -14,6 +14,7 @@ from raftsched.state.commands import family_walks
 from raftsched.state.queries.bulk_search import find_items
 from raftsched.state.queries.children import counts_of
 from raftsched.state.results import Done, JobCancelled, JobChanged, JobsCreated, Rejected, Replayed
+from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys
 from raftsched.store.executions import families
 from raftsched.v1 import bulk_pb2, child_pb2, job_pb2
@@ -208,6 +209,18 @@ def test_a_cancel_waits_for_children_that_are_yet_to_be_created(node: Node) -> N
     node.batch(root.page(3), cancel_execution(root))
     finish_walks(node)
     assert counts(root) == (3, 0, 0, 3)
+
+
+def test_a_cancel_stops_a_running_parent_behind_a_long_history(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 2)
+    root = Parent(node, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
+    root.spawn(1)
+    start(root)
+    node.batch(*[overlap(root)] * 3)
+    node.want(JobCancelled, cancel_job(root))
+    finish_walks(node)
+    assert (root.state, counts(root)) == (CANCELLED, (1, 0, 0, 1))
+    assert remains.check(node.machine, deletes=False) == {}
 
 
 def test_a_small_cancel_does_not_wait_for_a_large_one(node: Node) -> None:
