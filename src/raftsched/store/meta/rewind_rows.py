@@ -22,6 +22,11 @@ def ran_ahead(tick_ms: int, job_key: bytes) -> bytes:
     return META_RAN_AHEAD + keys.pack_id(tick_ms) + job_key
 
 
+# A `run_at` this close to the time of its request is taken to mean "now". Such a time comes from the clock of the node
+# that received the call, and nodes' clocks differ by less than this.
+_NOW_WITHIN_MS = 2_000
+
+
 @dataclass(slots=True)
 class RewindRow:
     """The latest rewind, and the progress of its sweep. All fields are zero before the first rewind.
@@ -74,3 +79,9 @@ class RewindRow:
         For any other timestamp it returns 0, since that may have been written while the clock was right.
         """
         return max(self.by_ms, stamp_ms - now_ms) if stamp_ms > now_ms else 0
+
+    def corrected_run_at_ms(self, run_at_ms: int, asked_ms: int, now_ms: int, *, is_delayed: bool) -> int:
+        """Returns a one-off job's time, moved back if it was "now" or a delay by a clock that read `asked_ms`."""
+        if is_delayed or run_at_ms <= asked_ms + _NOW_WITHIN_MS:
+            return max(min(run_at_ms, now_ms), run_at_ms - self.excess_ms(asked_ms, now_ms))
+        return run_at_ms

@@ -21,9 +21,6 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table, key_rows, retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
-# A `run_at` this close to the creation time is taken to mean "now". Such a time comes from the clock of the node that
-# received the call, and nodes' clocks differ by less than this.
-_NOW_WITHIN_MS = 2_000
 # A command's work is limited by its count of written rows. Examining a recurring job counts as this many.
 _ROWS_PER_JOB = 2
 
@@ -76,8 +73,7 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
         context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_KEY), value)
     run_at_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
     is_delayed = _extra(context, job_key, keys.EXTRA_DELAYED) == run_at_ms
-    if is_delayed or run_at_ms <= asked_ms + _NOW_WITHIN_MS:
-        run_at_ms = max(min(run_at_ms, context.now_ms), run_at_ms - excess_ms)
+    run_at_ms = context.rewind.corrected_run_at_ms(run_at_ms, asked_ms, context.now_ms, is_delayed=is_delayed)
     if is_delayed:
         context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(run_at_ms))
     created_ms = max(0, created_ms - context.rewind.excess_ms(created_ms, context.now_ms))

@@ -120,9 +120,12 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
     value = _take_page(context, upload)
     page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
     jobs = _columns(page.create_jobs)
-    if excess_ms := context.rewind.excess_ms(keys.unpack_id(value[: keys.ID_BYTES]), context.now_ms):
-        # The clock has been set back since the page arrived, so due times that came from a delay move back too.
-        due_ms = [max(0, one - excess_ms) if at in jobs.delayed else one for at, one in enumerate(jobs.due_ms)]
+    if (arrived_ms := keys.unpack_id(value[: keys.ID_BYTES])) > context.now_ms:
+        # The clock has been set back since the page arrived.
+        due_ms = [
+            context.rewind.corrected_run_at_ms(one, arrived_ms, context.now_ms, is_delayed=at in jobs.delayed)
+            for at, one in enumerate(jobs.due_ms)
+        ]
         jobs = replace(jobs, due_ms=due_ms)
     context.trace = page.trace
     first, size = write_jobs(context, jobs, intern_profiles(context, jobs, page.create_jobs), []), len(jobs.profiles)

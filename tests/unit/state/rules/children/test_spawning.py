@@ -111,3 +111,15 @@ def test_the_deepest_child_cannot_spawn_and_its_end_reaches_the_root(node: Node)
     assert node.state_of(root) == SNOOZED
     parent.finish()
     assert node.state_of(root) == SUCCEEDED
+
+
+def test_a_rewind_during_an_upload_moves_relative_times_only(node: Node) -> None:
+    parent, before_ms = Parent(node), node.now_ms
+    page = parent.page(3, last=False, due_ms=before_ms + 5_000)
+    page.create.jobs[0].due_ms = before_ms
+    page.create.delayed.append(1)
+    node.do(page)
+    node.rewind(60_000)
+    parent.spawn(1, offset=3, due_ms=node.now_ms)
+    times = [node.job(child.job_id).scheduled_for_ms for child in parent.children()]
+    assert times == [node.now_ms, node.now_ms + 5_000, before_ms + 5_000, node.now_ms]
