@@ -331,7 +331,7 @@ class Deployments(Model):
             if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
                 self._hand_over_occurrences(job, new[0])
         for job in old:
-            if (job.spec.name or not job.workflow) and not (job.is_retired or job.is_gone):
+            if not (job.is_retired or job.is_gone):
                 job.replaced_by = next((one for one in new if one.step == job.step), None)
         self._retire(old)
 

@@ -31,8 +31,7 @@ def is_retired(reader: Reader, job_key: bytes) -> bool:
 def successor_of(reader: Reader, job_key: bytes) -> bytes:
     """Returns the key of the job that replaced this job, or b"" if none is recorded.
 
-    The link serves to pass outcomes on to downstreams. Downstreams outside a workflow can refer to a step only by its
-    optional job name, so no successor is recorded for a step that has only a step name.
+    The link serves to pass outcomes on to downstreams. Before level 4, a step has it only if it has a job name.
     """
     row = _row(reader, job_key)
     return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]

@@ -324,3 +324,16 @@ async def test_a_pruned_one_off_that_was_due_is_not_recorded_as_paused(api: Api,
     api.core.now_ms += 70_000
     await outcomes(sdk, [])
     assert [one.skipped async for one in sdk.occurrences("a")] == ["CANCELLED"]
+
+
+async def test_the_last_run_of_a_step_without_a_job_name_starts_the_new_downstream(api: Api, sdk: Client) -> None:
+    root = Node("root", JobSpec("a", cron="* * * * *"))
+    await outcomes(sdk, [WorkflowSpec("w", [root])])
+    leased = lease(api, 60)
+    await outcomes(sdk, [WorkflowSpec("w", [root, Node("b", JobSpec("b"), depends_on=["root"])])])
+    await outcomes(sdk, [WorkflowSpec("w", [Node("root", A)]), downstream("outside", "a")])
+    run_all(api)
+    # The deletion of the second root must link the first to the third.
+    await sdk.delete(2)
+    api.core.succeed(leased)
+    assert run_all(api) == [("outside", 60)]

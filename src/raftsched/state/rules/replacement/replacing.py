@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
@@ -62,9 +63,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         if retirement_flags.is_retired(context.writer, job_key):
             continue
         successor = successor_of.get(job_key)
-        # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow. These can
-        # refer to a step only by its optional job name, so a step without one needs no link.
-        needs_link = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+        # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow.
+        needs_link = context.level >= levels.LEVEL_4 or is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
         retired.set_flag(context, job_key, retirement_flags.REPLACED, successor if successor and needs_link else b"")
         if not retirement.is_recurring(job_row):
             retirement.stop_one_off(context, declared, job_key, job_row)

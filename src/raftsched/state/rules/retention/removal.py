@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import lmdb
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry, traces
 from raftsched.state.rules.dependencies import work_queue
@@ -80,7 +81,15 @@ def remove_closed_jobs(
     later Reclaim finds that their job is gone.
     """
     job_keys = sorted(jobs)
-    retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
+    # Most removed jobs are fired one-offs without a name, which forward no outcomes.
+    links_steps = context.level >= levels.LEVEL_4
+    linked = [
+        key
+        for key in job_keys
+        if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME
+        or (links_steps and jobs[key][rows.JOB_STATE] != rows.JOB_FIRED)
+    ]
+    retired.relink_around(context, linked)
     declarations.on_jobs_removed(context, jobs, last_rows)
     if sweeps:
         context.catalog.marks.note_reference_dropped()
