@@ -29,7 +29,7 @@ from raftsched.store.jobs.dependency_rows import (
 # The most rows that one retention step reads to find out whether failed upstreams can still be replayed. Beyond this
 # bound a result is assumed to be needed, and is examined again later.
 _MAX_ROWS = 20_000
-_DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
+_SUCCEEDED = int(ExecutionState.SUCCEEDED)
 
 # One run of a job: (job key, packed tick or NO_INSTANCE for a one-off, execution id). The id is the one that a
 # downstream has stored with this run's outcome. It is 0 if that outcome has no execution, or if the search starts at
