@@ -35,6 +35,7 @@ from raftsched.state.rules.dependencies.instance_rows import (
     unlist,
 )
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import replays
 from raftsched.store.jobs.dependency_rows import (
     EDGES_RECURRING,
     Ended,
@@ -318,6 +319,6 @@ def _has_unfinished(context: ApplyContext, job_key: bytes, instance_ms: int, exe
     outcome may have been inherited from the job that this one has replaced.
     """
     execution_row = context.executions.get(keys.pack_id(execution))
-    if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not result_readers.is_finished(execution_row):
+    if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not replays.is_finished(execution_row):
         return True
     return result_readers.has_open_replay(context, job_key, instance_ms)
