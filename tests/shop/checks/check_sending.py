@@ -40,6 +40,16 @@ class AtTheCommit(TransactionTestCase):
         ship.send(1)
         assert self.shipped() == [1]
 
+    def test_a_key_gets_the_last_committed_arguments(self):
+        keyed = ship.using(key="k")
+        with transaction.atomic():
+            sent = [keyed.send(1), keyed.send(2), *app.send_many(map(keyed.prepare, (3, 4))), keyed.send(5)]
+            with rolled_back():
+                keyed.send(6)
+            with pytest.raises(InvalidField):
+                keyed.using(job_name="named").send(7)
+        assert (self.shipped(), [one.is_new for one in sent]) == ([5], [True, False, False, False, False])
+
     def test_a_job_waits_for_the_outermost_commit(self):
         with transaction.atomic():
             with transaction.atomic():

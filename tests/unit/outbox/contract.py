@@ -293,6 +293,40 @@ class RelayContract:
             assert relay.hand_over() == 1
         assert self.cluster.jobs()[0].run_at == began + timedelta(seconds=100)
 
+    def write_edits(self, *payloads, **settings):
+        self.write(*(JobSpec("mail", key="k", payload=payload, delay=60, **settings) for payload in payloads))
+
+    def test_a_row_does_not_overtake_the_rows_of_its_key_that_a_slow_relay_has_claimed(self):
+        self.write(JobSpec("mail", key="other", payload="other"))
+        self.write_edits("a", "b")
+        slow = self.relay()
+        claimed = slow._claim()
+        self.write_edits("c")
+        with mock.patch("raftsched.outbox.relay.ROUND_ROWS", 2):
+            assert self.relay().hand_over() == 3
+        with self.after(5):
+            assert slow._send(claimed) == (3, None)
+        assert [(job.payload, job.sends) for job in self.cluster.jobs()] == [(b"c", 3), (b"other", 1)]
+
+    def test_a_repeated_round_does_not_change_the_job_of_a_key(self):
+        self.write_edits("a")
+        self.die_before_deleting()
+        newer = self.cluster.client.create("mail", key="k", payload="b", delay=60)
+        with self.after(30):
+            assert self.relay().hand_over() == 1
+        assert [(job.payload, job.run_at, job.sends) for job in self.cluster.jobs()] == [(b"b", newer.run_at, 2)]
+
+    def test_a_denied_row_blocks_the_later_rows_of_its_key(self):
+        self.write_edits("a", queue="letters")
+        relay = self.relay_for_queue("default")
+        for payload in "bc":
+            self.write_edits(payload)
+            with pytest.raises(PermissionDenied):
+                relay.hand_over()
+        assert self.payloads() == []
+        self.write_edits("d")
+        assert (self.relay().hand_over(), self.payloads(), relay.backlog()) == (4, [b"d"], EMPTY)
+
     def test_wrong_input_fails_at_once(self):
         for field, attempt in (
             ("payload", lambda: self.write(JobSpec("mail", payload=bytes(256 * 1024 + 1)))),
@@ -303,6 +337,8 @@ class RelayContract:
             ("name", lambda: self.write(JobSpec("mail", name="two\nlines"))),
             ("labels", lambda: self.write(JobSpec("mail", labels={"Key": "value"}))),
             ("labels", lambda: self.write(JobSpec("mail", labels={str(key): "" for key in range(33)}))),
+            ("key", lambda: self.write(JobSpec("mail", key="k" * 201))),
+            ("max_delay", lambda: self.write(JobSpec("mail", key="k", delay=60, max_delay=5))),
             ("priority", lambda: self.write(JobSpec("mail", priority=10))),
             ("start_deadline", lambda: self.write(JobSpec("mail", start_deadline=0.5))),
             ("request_id", lambda: self.write(JobSpec("mail"), request_id="a\0")),
