@@ -19,7 +19,7 @@ pytestmark = pytest.mark.cluster
 
 def keyed_task(app: Worker, **settings: Any) -> Task[..., int]:
     @app.task(name="refresh", key=lambda post, _revision: f"post-{post}", **settings)
-    def refresh(post: int, revision: int = 0) -> int:
+    def refresh(post: int, revision: int = 0) -> int:  # noqa: ARG001
         return revision
 
     return refresh
