@@ -24,6 +24,7 @@ from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
 
 from raftsched.api.calls import validate
+from raftsched.api.jobs.job_keys import checked_policy
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
@@ -163,6 +164,7 @@ def _checked_job(spec: JobSpec, namespace: str, request_id: str = "") -> job_pb2
         raise InvalidField(f"has {count} entries; at most {LABELS_MAX_COUNT} are allowed", field="labels")
     try:
         profile_bytes(job_settings(job, recurring=job.HasField("cron") or job.HasField("interval")))
+        checked_policy(job)
         validate.check_text(job.name, NAME_MAX_LENGTH, "name")
         validate.check_text(request_id, REQUEST_ID_MAX_LENGTH, "request_id")
         for key, value in job.labels.items():
