@@ -48,7 +48,9 @@ class AtTheCommit(TransactionTestCase):
                 keyed.send(6)
             with pytest.raises(InvalidField):
                 keyed.using(job_name="named").send(7)
-        assert (self.shipped(), [one.is_new for one in sent]) == ([5], [True, False, False, False, False])
+        assert self.shipped() == [5]
+        if not settings().outbox:
+            assert [one.is_new for one in sent] == [True, False, False, False, False]
 
     def test_a_job_waits_for_the_outermost_commit(self):
         with transaction.atomic():

@@ -5,7 +5,6 @@ from itertools import compress
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.calls.request_ids import key_of
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
@@ -70,13 +69,13 @@ def set_keys(create: command_pb2.CreateJobs, keys: Sequence[str], policies: Sequ
         create.job_keys.positions.extend(map(positions.__getitem__, policies))
 
 
-def cancel_command(request: job_pb2.CancelJobsByKeyRequest) -> command_pb2.Command:
+def cancel_command(request: job_pb2.CancelJobsByKeyRequest, request_id: str) -> command_pb2.Command:
     """Validates the request, and returns its command. Raises InvalidField."""
     cancel = command_pb2.CancelJobsByKey(
         namespace=request.namespace or DEFAULT_NAMESPACE,
         handler=request.handler,
         key=request.key,
-        request_id=key_of(request),
+        request_id=request_id,
     )
     validate.check_namespace(cancel.namespace)
     validate.check_handler(cancel.handler)

@@ -17,7 +17,7 @@ from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
@@ -171,7 +171,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def CancelJobsByKey(
         self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
     ) -> job_pb2.CancelJobsByKeyResponse:
-        command = cancel_command(request)
+        command = cancel_command(request, key_of(request))
         await require_level(levels.LEVEL_4, self._gate, context)
         command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
         cancelled = await self._gate.submit(command, context)
