@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bench.midnight.load import TENANT_LIMITS, Load
+from bench.midnight.load import DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S, TENANT_LIMITS, Load
 from bench.midnight.stores import DUE_MS, filled_store_of
 from bench.support.drain import QUIET_BEFORE_DUE_S, completed, costs, node_pids
 from bench.support.fill import copy_store_to_nodes, flush_and_reload
@@ -57,6 +57,8 @@ def register(cluster: Cluster, load: Load, due_ms: int) -> None:
     with client_of(cluster, list(cluster.addresses.values())) as client:
         for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
             client.put_limit(LimitScope.TENANT, tenant, concurrency=concurrency, weight=weight)
+        if "default-limit" in load.traits:
+            client.put_limit(LimitScope.TENANT, "*", concurrency=DEFAULT_CONCURRENCY, rate_per_s=DEFAULT_RATE_PER_S)
         client.create_many(load.jobs(due_time))
         with ThreadPoolExecutor(_WORKFLOWS_AT_ONCE) as pool:
             list(pool.map(client.create_workflow, load.workflows(due_time)))

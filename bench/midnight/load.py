@@ -16,9 +16,22 @@ from raftsched.client import CatchUpPolicy, JobSpec, Node, OverlapPolicy, Retent
 QUEUES = ("default", "mail", "reports")
 HANDLERS = 20
 DEFAULT_TRAITS = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
-EXTRA_TRAITS = ("keys", "limits", "labels", "schedules", "policies", "deadlines", "retention", "workflows")
+EXTRA_TRAITS = (
+    "keys",
+    "limits",
+    "labels",
+    "schedules",
+    "policies",
+    "deadlines",
+    "retention",
+    "workflows",
+    "default-limit",
+)
 # The concurrency limit and weight of the 30 largest tenants, for the trait "limits".
 TENANT_LIMITS = {f"t{number}": (2_000, 1 + number % 3) for number in range(1, 31)}
+# The limit that each tenant gets with the trait "default-limit". It is meant to cost its bookkeeping, and not to leave
+# workers idle: the largest tenant has a tenth of the jobs.
+DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S = 2_000, 10_000
 WORKFLOW_NODES = 4
 
 _ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "America/Sao_Paulo")

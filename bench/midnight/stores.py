@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.apply_hot_path import START_MS, Bench
-from bench.midnight.load import TENANT_LIMITS, Load
+from bench.midnight.load import DEFAULT_CONCURRENCY, DEFAULT_RATE_PER_S, TENANT_LIMITS, Load
 from raftsched.api.jobs import creation
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
@@ -50,6 +50,9 @@ def register(bench: Bench, load: Load) -> None:
     for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
         limit = {"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": tenant, "concurrency": concurrency, "weight": weight}
         apply(command_pb2.Command(put_limit=limit))
+    if "default-limit" in load.traits:
+        limit = {"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": "*", "concurrency": DEFAULT_CONCURRENCY}
+        apply(command_pb2.Command(put_limit=limit | {"rate": DEFAULT_RATE_PER_S * 1_000}))
     bench.commit()
 
 

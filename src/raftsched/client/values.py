@@ -182,6 +182,8 @@ class JobSpec:
             Default: none.
         concurrency_key, concurrency_limit: At most `concurrency_limit` executions with this key are leased or running
             at once in the namespace. A key without a limit has a limit of 1. Default: no key.
+        concurrency_rate_per_s: The maximum average number of executions with this concurrency key that are leased per
+            second, 0.001 to 1,000,000. `concurrency_limit` applies too. Default: no limit.
 
     Names and history:
         name: A name that is unique among the namespace's unfinished jobs. Default: none.
@@ -222,6 +224,7 @@ class JobSpec:
     pause_after_failures: int = 0
     concurrency_key: str = ""
     concurrency_limit: int = 0
+    concurrency_rate_per_s: float = 0.0
     overlap_limit: int = 0
     catch_up_window: timedelta | float | None = None
     catch_up_limit: int = 0
@@ -325,6 +328,8 @@ class Job:
     # job has no key.
     concurrency_key: str = ""
     concurrency_limit: int = 0
+    # The maximum average number of leases per second for the concurrency key; 0 means no limit.
+    concurrency_rate_per_s: float = 0.0
     # A version tag that changes whenever the job's settings change; see `Client.update`.
     etag: str = ""
     # The ids of the upstream jobs. `rule` says which of their outcomes let this job run.
@@ -606,5 +611,7 @@ class Limit:
     burst: int
     # A tenant's weight in the round-robin among tenants; 0 for other scopes.
     weight: int
-    # The number of executions that are currently leased or running.
+    # The number of executions that are currently leased or running; 0 for the default limit.
     leased: int
+    # Set if the limit may not do what it seems to, and says what to do.
+    warning: str = ""

@@ -171,6 +171,8 @@ RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
 # A tenant's weight is the number of its executions that are leased in one round of the round-robin. A larger weight
 # would keep other tenants waiting too long.
+# From level 4 on, the limit that is put for this tenant is the default of all named tenants.
+DEFAULT_LIMIT_TENANT = "*"
 WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100

@@ -135,6 +135,7 @@ class Tables:
     expiry: lmdb._Database
     families: lmdb._Database
     job_keys: lmdb._Database
+    buckets: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -5,6 +5,7 @@ the path to report in that error. Text lengths are counted in characters. The li
 `raftsched.model.limits`.
 """
 
+import math
 import re
 
 from google.protobuf.duration_pb2 import Duration
@@ -223,3 +224,16 @@ def span_text(span_ms: int) -> str:
             count = span_ms // unit_ms
             return f"{count} {unit}{'s' if count > 1 and unit_ms >= limits.DAY_MS else ''}"
     return f"{span_ms} ms" if span_ms else "0"
+
+
+def rate(per_s: float, field: str) -> int:
+    """Converts a rate per second to its stored form, executions per 1,000 seconds. Raises InvalidField."""
+    if per_s == 0:
+        return 0
+    # The negated comparison also rejects NaN.
+    if not (math.isfinite(per_s) and limits.RATE_PER_S_MIN <= per_s <= limits.RATE_PER_S_MAX):
+        raise InvalidField(f"{per_s} is not between {limits.RATE_PER_S_MIN} and {limits.RATE_PER_S_MAX:,}", field=field)
+    stored = round(per_s * 1000)
+    if not math.isclose(stored, per_s * 1000, rel_tol=1e-9):
+        raise InvalidField(f"{per_s} is not a multiple of {limits.RATE_PER_S_MIN}", field=field)
+    return stored

@@ -104,7 +104,7 @@ def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
     limits, settings = ctx.machine.queues.limits, profile.message
     return (
         unserved_reason(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
-        _is_key_taken(ctx, profile),
+        _is_key_taken(ctx, profile) or _lacks_key_token(ctx, profile),
         *(limits.capacity(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
 
@@ -168,18 +168,28 @@ def _is_key_taken(ctx: ExplainContext, profile: Profile) -> bool:
     return bool(key) and not limits.key_capacity(key, profile.message.concurrency_limit)
 
 
+def _lacks_key_token(ctx: ExplainContext, profile: Profile) -> bool:
+    buckets = ctx.machine.queues.limits.key_buckets
+    return bool(profile.concurrency_rate) and buckets.lacks_token(key_slot(profile.concurrency_key), ctx.now_ms)
+
+
 def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterator[Explanation]:
     limits, settings = ctx.machine.queues.limits, profile.message
     for scope, name, slot in _scopes(profile):
-        row, leased = limits.find(slot), limits.leased(slot)
+        row, leased = limits.find(slot) or limits.default_for(slot), limits.leased(slot)
+        owner = f"{scope} {name}" + (" (by the default limit)" if row and row.is_default else "")
         if row is not None and 0 < row.concurrency <= leased:
             blockers, blocking = _describe_blockers(ctx, slot)
-            summary = f"{subject} because the limit of the {scope} {name} is full: {leased:,} of {row.concurrency:,}"
+            summary = f"{subject} because the limit of the {owner} is full: {leased:,} of {row.concurrency:,}"
             remedy = "wait for one of these runs to end, or raise the limit"
             yield make_explanation("LIMIT_FULL", summary + blockers, remedy, "limit list", **blocking)
         elif row is not None and limits.capacity(slot, ctx.now_ms) == 0:
-            summary = f"{subject} because the {scope} {name} is limited to a rate of {row.rate / 1000:,.10g} a second"
+            summary = f"{subject} because the {owner} is limited to a rate of {row.rate / 1000:,.10g} a second"
             yield make_explanation("RATE_LIMITED", summary, "wait, or raise the rate", "limit list")
+    if _lacks_key_token(ctx, profile):
+        owner, per_s = f"concurrency key {settings.concurrency_key}", profile.concurrency_rate / 1000
+        summary = f"{subject} because the {owner} is limited to a rate of {per_s:,.10g} a second"
+        yield make_explanation("RATE_LIMITED", summary, "wait for the key's next token")
     if _is_key_taken(ctx, profile):
         slot = key_slot(profile.concurrency_key)
         blockers, blocking = _describe_blockers(ctx, slot)

@@ -17,6 +17,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.failing import failing_jobs
+from raftsched.state.queries.limits import limit_warning
 from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.alert_pb2 import ALERT_KIND_GRANT_EXPIRING, Alert
 from raftsched.v1.cluster_pb2 import GetHealthResponse, HealthProblem
@@ -37,6 +38,7 @@ class _Scan(NamedTuple):
     is_partial: bool
     applied_index: int
     reused_ms: range
+    warning: str = ""
 
 
 class HealthChecker:
@@ -85,6 +87,8 @@ class HealthChecker:
             verdict, summary = "HEALTHY", f"{nodes} connected, no failing runs, no dead letters and {alerts}."
         if expiring:
             summary += f" `raftsched alert list` announces the expiry of {counted(expiring, 'grant')}."
+        if scan.warning:
+            summary += f" {scan.warning}"
         return GetHealthResponse(
             verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index
         )
@@ -105,4 +109,5 @@ class HealthChecker:
             is_partial |= failing.is_partial
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
-            return _Scan(problems, alerting.open_alarms(view), is_partial, view.state().applied_index, reused_ms)
+            alarms, index = alerting.open_alarms(view), view.state().applied_index
+            return _Scan(problems, alarms, is_partial, index, reused_ms, limit_warning(view))

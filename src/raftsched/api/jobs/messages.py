@@ -73,6 +73,7 @@ def _settings(serialized_profile: bytes) -> bytes:
         retention=_retention(profile),
         concurrency_key=profile.concurrency_key,
         concurrency_limit=profile.concurrency_limit,
+        concurrency_rate_per_s=profile.concurrency_rate / 1000,
     )
     read_from_table(job, profile)
     return job.SerializeToString()

@@ -127,8 +127,11 @@ def profile_template(settings: CommonSettings) -> ProfileTemplate:
     set_occurrences(profile, job, kind)
     if settings.has_concurrency_key:
         _set_concurrency_limit(profile, job.concurrency_limit)
+        profile.concurrency_rate = validate.rate(job.concurrency_rate_per_s, "concurrency_rate_per_s")
     elif job.concurrency_limit:
         raise InvalidField("needs a concurrency_key", field="concurrency_limit")
+    elif job.concurrency_rate_per_s:
+        raise InvalidField("needs a concurrency_key", field="concurrency_rate_per_s")
     _set_retry(profile, job.retry)
     if job.HasField("retention"):
         _set_retention(profile, job.retention)

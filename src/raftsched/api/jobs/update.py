@@ -77,8 +77,9 @@ def update_command(
         # Do not carry `overlap_limit` over to another overlap policy. It limits waiting occurrences under QUEUE and
         # unfinished executions under ALLOW, and the two have different defaults.
         wanted.ClearField("overlap_limit")
-    if "concurrency_limit" not in names and not wanted.concurrency_key:
-        wanted.ClearField("concurrency_limit")
+    for name in ("concurrency_limit", "concurrency_rate_per_s"):
+        if name not in names and not wanted.concurrency_key:
+            wanted.ClearField(name)
     try:
         resolve_hashed(wanted)
     except InvalidField as error:

@@ -116,7 +116,8 @@ def limits(live: Limits) -> Iterator[Metric]:
         in_use[labels], allowed[labels] = leased, concurrency
     yield gauges(
         "limit_in_use",
-        "Leased executions that count against a concurrency limit. `kind` is queue, tenant or handler.",
+        "Leased executions that count against a concurrency limit. `kind` is queue, tenant or handler. "
+        "The default limit, `*`, shows its busiest tenant.",
         ["kind", "name"],
         in_use,
     )

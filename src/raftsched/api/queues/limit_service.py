@@ -4,7 +4,6 @@ A limit caps the concurrency or the rate at which the executions of one queue, t
 limit can also set its weight in the round-robin between tenants. The state machine enforces the limits.
 """
 
-import math
 from typing import cast
 
 from raftsched.api.calls import validate
@@ -102,25 +101,10 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         scope=limit.scope,
         name=limit.name,
         concurrency=limit.concurrency,
-        rate=_rate(limit.rate_per_s),
+        rate=validate.rate(limit.rate_per_s, "limit.rate_per_s"),
         burst=limit.burst,
         weight=limit.weight,
     )
-
-
-def _rate(per_s: float) -> int:
-    """Converts a rate per second to its stored form, executions per 1,000 seconds. Raises InvalidField."""
-    if per_s == 0:
-        return 0
-    # The negated comparison also rejects NaN.
-    if not (math.isfinite(per_s) and limits.RATE_PER_S_MIN <= per_s <= limits.RATE_PER_S_MAX):
-        raise InvalidField(
-            f"{per_s} is not between {limits.RATE_PER_S_MIN} and {limits.RATE_PER_S_MAX:,}", field="limit.rate_per_s"
-        )
-    rate = round(per_s * 1000)
-    if not math.isclose(rate, per_s * 1000, rel_tol=1e-9):
-        raise InvalidField(f"{per_s} is not a multiple of {limits.RATE_PER_S_MIN}", field="limit.rate_per_s")
-    return rate
 
 
 def _check_name(scope: int, name: str, prefix: str) -> None:
@@ -146,6 +130,7 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
         burst=row.burst,
         weight=row.weight if record.scope == _TENANT else 0,
         leased=record.leased,
+        warning=record.warning,
     )
 
 

@@ -63,12 +63,14 @@ def put(
 ) -> None:
     """Create or replace the limit of a queue, tenant or handler.
 
-    NAME is the name of the queue, tenant or handler. Repeating the command changes nothing.
+    NAME is the name of the queue, tenant or handler. Repeating the command changes nothing. The tenant '*' is the
+    default, which each named tenant without a limit of its own gets for itself.
 
     \b
     Examples:
       raftsched limit put handler mail.send --rate 50 --burst 100
       raftsched limit put tenant acme --concurrency 20 --weight 3
+      raftsched limit put tenant '*' --concurrency 5 --rate 10
     """
     with connection.client() as client:
         stored = client.put_limit(
@@ -117,6 +119,8 @@ def delete(connection: Connection, scope: str, name: str) -> None:
 
 
 def _row(found: Limit) -> tuple[Any, ...]:
+    if found.warning:
+        click.echo(f"warning: {found.warning}", err=True)
     return (
         found.scope.lower(),
         found.name,
@@ -124,5 +128,5 @@ def _row(found: Limit) -> tuple[Any, ...]:
         found.rate_per_s or None,
         found.burst or None,
         found.weight or None,
-        found.leased,
+        None if found.scope == LimitScope.TENANT and not found.weight else found.leased,
     )

@@ -73,6 +73,7 @@ class CreateCalls(ClientPart):
         pause_after_failures: int = 0,
         concurrency_key: str = "",
         concurrency_limit: int = 0,
+        concurrency_rate_per_s: float = 0.0,
         overlap_limit: int = 0,
         catch_up_window: timedelta | float | None = None,
         catch_up_limit: int = 0,

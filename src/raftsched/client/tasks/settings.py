@@ -31,6 +31,7 @@ class SharedSettings(TypedDict, total=False):
     start_deadline: timedelta | float | None
     concurrency_key: str
     concurrency_limit: int
+    concurrency_rate_per_s: float
     retention: Retention | None
 
 

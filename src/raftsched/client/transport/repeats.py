@@ -28,6 +28,7 @@ TASK_SETTINGS = (
     "start_deadline",
     "concurrency_key",
     "concurrency_limit",
+    "concurrency_rate_per_s",
     "retention",
 )
 

@@ -26,10 +26,12 @@ export function limitsPage() {
         table(limits, ({ scope, name }) => `${scope} ${name}`, [
           [
             "Limit",
-            ({ scope, name, weight }) =>
+            ({ scope, name, weight, warning }) =>
               twoLines(scope === "QUEUE" ? queueLink(name) : name, [
                 words(scope ?? ""),
                 weight > 1 && `, weight ${weight}`,
+                isDefault({ scope, weight }) && ", the default for each",
+                warning && `. ${warning}`,
               ]),
           ],
           ["Running", inUse, "wide"],
@@ -46,8 +48,15 @@ export function limitsPage() {
   ];
 }
 
+/** Of the tenants' limits, only the default has no weight. @param {Partial<Api.Limit>} limit */
+function isDefault({ scope, weight }) {
+  return scope === "TENANT" && !weight;
+}
+
 /** @param {Api.Limit} limit */
-function inUse({ name, leased, concurrency }) {
+function inUse(limit) {
+  const { name, leased, concurrency } = limit;
+  if (isDefault(limit)) return concurrency ? `up to ${count(concurrency)} each` : NOTHING;
   if (!concurrency) return count(leased);
   const isFull = leased >= concurrency;
   return [

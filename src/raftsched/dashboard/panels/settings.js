@@ -9,7 +9,7 @@ import { at } from "../ui/times.js";
 
 // These settings have hand-written rows, so `genericSettings` skips them.
 const HAND_WRITTEN =
-  /^(queue|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit))$/;
+  /^(queue|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit|rate_per_s))$/;
 
 /** @param {string | null | undefined} length */
 const span = (length) => (durationMs(length) ? duration(durationMs(length), 4) : "");
@@ -45,6 +45,7 @@ export function settings(job) {
         ),
       "Never retried": retry?.non_retryable_errors.join(", "),
       "Concurrency key": job.concurrency_key && `${job.concurrency_key}, ${job.concurrency_limit} at once`,
+      "Concurrency rate": job.concurrency_rate_per_s > 0 && `${job.concurrency_rate_per_s}/s`,
       "Pauses after": job.pause_after_failures && `${plural(job.pause_after_failures, "dead letter")} in a row`,
       Keeps: joined(
         span(retention?.max_age),

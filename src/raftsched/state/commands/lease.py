@@ -47,6 +47,9 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     """
     if command.session not in context.sessions:
         return nothing(context, command.session)
+    for buckets in context.limits.buckets:
+        if buckets.empty:
+            context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
     queues, budget = asked_queues(context, command), Budget(context.writer)
     for ready, max_size in sources(context, command.session):
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of

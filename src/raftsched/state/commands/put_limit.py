@@ -8,12 +8,20 @@ name.
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
 from raftsched.state.rules.jobs import declarations
-from raftsched.state.scheduler.limits import EXECUTION, content_at, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import (
+    DEFAULT_KEY,
+    EXECUTION,
+    content_at,
+    handler_slot,
+    queue_slot,
+    slot_of_row,
+    tenant_slot,
+)
 from raftsched.store import keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import limit_name
@@ -35,6 +43,8 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     value = context.writer.get(context.tables.limits, key)
     if value is None and len(context.limits) >= limits.LIMITS_MAX:
         raise InvalidField(f"there are {limits.LIMITS_MAX:,} limits already; delete one first", field="limit")
+    if key == DEFAULT_KEY and context.level >= levels.LEVEL_4:
+        return _put_default(context, command, value)
     kind, slot_of = _SCOPES[command.scope]
     number = context.catalog.intern(kind, command.name)
     slot = slot_of(number)
@@ -58,19 +68,42 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     return LimitStored(row, context.limits.leased(slot))
 
 
+def _put_default(context: ApplyContext, command: command_pb2.PutLimit, stored: bytes | None) -> LimitStored:
+    check_default(command)
+    if stored is not None and not context.limits.default:
+        # The row is from an earlier level, and has limited only the tenant with this very name.
+        _delete(context, DEFAULT_KEY, stored)
+    burst, exempt = limit_rows.burst_of(command.rate, command.burst), context.catalog.intern(keys.TENANT, "")
+    row = limit_rows.LimitRow(command.concurrency, command.rate, burst, weight=0, content=0, at_ms=0, id=exempt)
+    if row != context.limits.default:
+        context.limits_eased(context.limits.set_default(row))
+    return LimitStored(row, 0)
+
+
+def check_default(command: command_pb2.PutLimit) -> None:
+    """Raises InvalidField if the limit cannot be the tenants' default."""
+    if command.weight > 1 or not (command.concurrency or command.rate):
+        raise InvalidField("the default limit has no weight; set only concurrency or a rate", field="limit.weight")
+
+
 def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) -> Done:
     """Deletes a limit, if it exists. Raises InvalidField."""
     _check_name(command.scope, command.name)
-    value = context.writer.get(context.tables.limits, keys.limit(command.scope, command.name))
+    value = context.writer.get(context.tables.limits, key := keys.limit(command.scope, command.name))
     if value is not None:
-        _, slot_of = _SCOPES[command.scope]
-        slot = slot_of(limit_rows.LimitRow.unpack(value).id)
-        context.limits.delete(slot)
-        context.limits_eased((slot,))
-        context.catalog.marks.note_reference_dropped()
+        _delete(context, key, value)
         name = limit_name(command.scope, command.name)
         declarations.forget(context, declared_keys.declaration(apply_pb2.RESOURCE_KIND_LIMIT, "", name))
     return Done()
+
+
+def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
+    if (row := limit_rows.LimitRow.unpack(value)).is_default:
+        context.limits_eased(context.limits.set_default(None))
+    else:
+        context.limits.delete(slot := slot_of_row(key, row))
+        context.limits_eased((slot,))
+    context.catalog.marks.note_reference_dropped()
 
 
 def _check(command: command_pb2.PutLimit) -> None:

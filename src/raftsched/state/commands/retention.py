@@ -6,7 +6,7 @@ may override. Reclaim reads only what is due, from three sources. Each has its o
 * The checks of the expiry index (rules/expiry.py).
 * A cursor over execution ids, which ascend with time. It examines each execution once, at the default age. Most
   executions therefore never need a row in the index.
-* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records, grants and events.
+* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records, grants, events, token buckets.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,7 +26,7 @@ from raftsched.state.rules.retention.expired_jobs import JobExaminer
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import beyond_gap, count_removed
 from raftsched.store.jobs import job_table
-from raftsched.store.meta import meta_keys
+from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing
 
 # The largest budget, in rows. More would delay the commands behind this one in the log.
@@ -45,6 +45,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed = forget_keys(context, command, limit)
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
     removed += old_events.forget_old(context, command.event_age_ms, limit)
+    removed += _remove_full_buckets(context, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
@@ -64,6 +65,8 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
         return True
     if old_events.has_old(context, settings.event_age_ms, now_ms):
+        return True
+    if any(buckets.has_full(now_ms) for buckets in context.limits.buckets):
         return True
     return not context.rewind.phase and (
         reindexing.is_in_progress(context)
@@ -90,6 +93,14 @@ def has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb
         or (oldest_ms is not None and 0 < settings.request_id_age_ms < now_ms - oldest_ms)
         or audit.has_old(context, settings.audit_age_ms, settings.audit_records, now_ms)
     )
+
+
+def _remove_full_buckets(context: ApplyContext, limit: int) -> int:
+    slots = [slot for buckets in context.limits.buckets for slot in buckets.remove_full(context.now_ms, limit)]
+    context.limits_eased(slots)
+    if slots and context.writer.delete(context.tables.meta, sweep_rows.META_AWAITS_BUCKET):
+        context.catalog.marks.note_reference_dropped()
+    return len(slots)
 
 
 def _count_ever_removed(context: ApplyContext) -> int:

@@ -20,7 +20,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.scheduler.limits import handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table, profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -34,7 +34,12 @@ _BYTES_PER_UNIT = 2_048
 # The units of work that checking and removing one interned row costs.
 _REMOVAL = 10
 _ANY_KEY = (b"\x00", b"\xff" * keys.ID_BYTES)
-_LIMIT_SLOTS = {keys.QUEUE: queue_slot, keys.TENANT: tenant_slot, keys.HANDLER: handler_slot}
+_LIMIT_SLOTS = {
+    keys.QUEUE: queue_slot,
+    keys.TENANT: tenant_slot,
+    keys.HANDLER: handler_slot,
+    keys.CONCURRENCY_KEY: key_slot,
+}
 # List calls filter by these kinds of name. Removed names are remembered, so that a call can distinguish a name that is
 # no longer used from a typo.
 _FILTER_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.HANDLER)
@@ -222,8 +227,12 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
     removed_names, queues = [], []
     for key, value in found:
         kind, number = keys.unpack_interned_text(key)
-        has_limit = kind in _LIMIT_SLOTS and context.limits.find(_LIMIT_SLOTS[kind](number)) is not None
-        if has_limit or context.catalog.marks.has(kind, number):
+        slot = _LIMIT_SLOTS[kind](number) if kind in _LIMIT_SLOTS else 0
+        if context.limits.refers_to(slot) or context.catalog.marks.has(kind, number):
+            continue
+        if slot in context.limits.tenant_buckets or slot in context.limits.key_buckets:
+            # Under a new id, the name would start with a full bucket.
+            context.writer.put(context.tables.meta, sweep_rows.META_AWAITS_BUCKET, b"")
             continue
         context.catalog.remove_name(kind, number, value)
         step.removed += 1

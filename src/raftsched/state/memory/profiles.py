@@ -75,6 +75,8 @@ class Profile:
     priority: int
     # 0 if and only if the jobs have no concurrency key.
     concurrency_limit: int
+    # The concurrency key's leases per 1,000 s; 0 means unlimited.
+    concurrency_rate: int
     _message: command_pb2.Profile | None = None
 
     @property
@@ -160,5 +162,6 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
         "priority": message.priority,
         "concurrency_limit": message.concurrency_limit,
+        "concurrency_rate": message.concurrency_rate,
     }
     return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)

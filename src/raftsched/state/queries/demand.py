@@ -40,5 +40,7 @@ def _capacities(lane: bytes, limits: Limits, now_ms: int) -> dict[int, int]:
     slots = queue_slot(lane_keys.lane_queue(lane)), tenant_slot(tenant), handler_slot(handler)
     capacities = {slot: capacity for slot in slots if (capacity := limits.capacity(slot, now_ms)) is not None}
     if concurrency_key:
-        capacities[key_slot(concurrency_key)] = limits.key_capacity(concurrency_key, concurrency_limit)
+        # A lane's key does not have the rate, so a rate counts only while its bucket is empty.
+        is_empty = limits.key_buckets.lacks_token(slot := key_slot(concurrency_key), now_ms)
+        capacities[slot] = 0 if is_empty else limits.key_capacity(concurrency_key, concurrency_limit)
     return capacities

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from raftsched.state.memory.catalog import MOST_INTERNED
 from raftsched.state.queries.pages import Page
-from raftsched.state.scheduler.limits import slot_of_row
+from raftsched.state.scheduler.limits import DEFAULT_KEY, slot_of_row
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.queues import limit_rows
@@ -20,6 +20,11 @@ _KINDS = {
     int(limit_pb2.LIMIT_SCOPE_TENANT): keys.TENANT,
     int(limit_pb2.LIMIT_SCOPE_HANDLER): keys.HANDLER,
 }
+_NOT_THE_DEFAULT = (
+    "The limit of the tenant * was put below level 4, so it limits only a tenant with that very name. If it is put "
+    "again at level 4, it limits every tenant that has no limit of its own. Do that with `raftsched limit put`, or run "
+    "`raftsched limit delete tenant '*'`."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,14 +36,28 @@ class LimitRecord:
     row: limit_rows.LimitRow
     leased: int
 
+    @property
+    def warning(self) -> str:
+        is_literal = keys.limit(self.scope, self.name) == DEFAULT_KEY and not self.row.is_default
+        return _NOT_THE_DEFAULT if is_literal else ""
+
+
+def limit_warning(view: View) -> str:
+    """Returns a warning if the tenant `*` has a limit from below level 4, and otherwise ""."""
+    value = view.get(view.tables.limits, DEFAULT_KEY)
+    return _NOT_THE_DEFAULT if value and not limit_rows.LimitRow.unpack(value).is_default else ""
+
 
 def get_limit(view: View, leased: LeasedUnder, scope: int, name: str) -> LimitRecord | None:
     """Returns the limit with this scope and name, or None."""
-    value = view.get(view.tables.limits, keys.limit(scope, name))
-    if value is None:
-        return None
+    value = view.get(view.tables.limits, key := keys.limit(scope, name))
+    return _record(key, value, leased) if value is not None else None
+
+
+def _record(key: bytes, value: bytes, leased: LeasedUnder) -> LimitRecord:
     row = limit_rows.LimitRow.unpack(value)
-    return LimitRecord(scope, name, row, leased(scope << 32 | row.id))
+    count = 0 if row.is_default else leased(slot_of_row(key, row))
+    return LimitRecord(key[keys.KIND], key[keys.AFTER_KIND].decode(), row, count)
 
 
 def list_limits(
@@ -54,8 +73,7 @@ def list_limits(
         if len(items) == limit:
             last = items[-1]
             return Page(items, (last.scope, last.row.id), len(items), size_bytes)
-        row = limit_rows.LimitRow.unpack(value)
-        items.append(LimitRecord(key[keys.KIND], key[keys.AFTER_KIND].decode(), row, leased(slot_of_row(key, row))))
+        items.append(_record(key, value, leased))
         size_bytes += len(key) + len(value)
     return Page(items, None, len(items), size_bytes)
 

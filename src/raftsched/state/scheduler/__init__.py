@@ -39,7 +39,7 @@ cost until one of its executions ends (`throttles.py`).
 The modules share these terms:
 
 * A *rank* is 255 minus a priority, so the highest priority sorts first.
-* A *kind* is the set of lanes, across tenants, with the same handler, namespace and limit per concurrency key.
+* A *kind* is the set of lanes, across tenants, with the same handler, namespace, and limit and rate per key.
 * A *slot* is the number that identifies what a limit applies to: a queue, tenant, handler or concurrency key.
 * An *entry* is an execution in a lane: its id, and a reference to the stored block that lists it.
 
@@ -50,6 +50,7 @@ The other parts:
 * A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). Its leases
   skip the lanes that it cannot run.
 * Executions that may have crashed their workers wait in separate ready queues (`suspects.py`).
+* `buckets.py` has the token buckets of concurrency keys, and of the tenants under the default limit.
 * `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
 
 Levels 1 to 3 use state/earlier/scheduler/ for the ready queue and the round-robin.

@@ -65,7 +65,7 @@ class EasedLanes:
         while current and queue.open_lanes.size < len(queue.lanes):
             lane = current[at := bisect_right(current, position) % len(current)]
             kind = ready.kinds[lane >> KEY_BITS]
-            if kind.concurrency_limit <= self._allowance.with_key(lane & KEY_MASK):
+            if self._allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
                 ready.eased_lanes.remove(current.pop(at))
             elif kind in self._barred:
                 del current[at]

@@ -1,8 +1,8 @@
 """Lanes in memory: how a batch is divided among them, and how each keeps its executions in order of id.
 
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
-consists of handler, namespace, concurrency limit and concurrency key, with 32 bits each. Lanes that differ only in the
-key are of one *kind*, whose id is the first three of these fields.
+consists of handler, namespace, concurrency limit, rate and concurrency key, with 32 bits each. Lanes that differ only
+in the key are of one *kind*, whose id is the first four of these fields.
 """
 
 import struct
@@ -24,7 +24,7 @@ FULL = 24_000
 
 KEY_BITS = 32
 KEY_MASK = (1 << KEY_BITS) - 1
-_KIND = struct.Struct(">III")
+_KIND = struct.Struct(">IIII")
 
 # An execution in a lane, with the handle of the stored block that lists it. Packed entries compare like their ids.
 ENTRY = np.dtype([("execution", ">i8"), ("block", ">u4")])
@@ -36,17 +36,17 @@ SHORT_BYTES = 64 * ENTRY_BYTES
 
 # Three overlapping views of a READY record (store/queues/ready_blocks.py): `all` of it, for sorting; the `path` from
 # queue to concurrency key, which is equal within a lane; and the `lane` id.
-_PARTS = np.dtype({"names": ["all", "path", "lane"], "formats": ["S33", "S25", "V16"], "offsets": [0, 0, 9]})
+_PARTS = np.dtype({"names": ["all", "path", "lane"], "formats": ["S37", "S29", "V20"], "offsets": [0, 0, 9]})
 # A single READY record needs no sorting, and is unpacked several times faster without NumPy.
-_LONE = struct.Struct(">IBI16s8s")
-_FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_key")
+_LONE = struct.Struct(">IBI20s8s")
+_FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_rate", "concurrency_key")
 
 # A tenant, a lane id, and entries for that lane in ascending order.
 Run = tuple[int, int, bytes]
 
 
-def unpack_kind(kind: int) -> tuple[int, int, int]:
-    """Returns the handler, the namespace and the concurrency limit."""
+def unpack_kind(kind: int) -> tuple[int, int, int, int]:
+    """Returns the handler, the namespace, and the limit and rate of each concurrency key."""
     return _KIND.unpack(kind.to_bytes(_KIND.size))
 
 

@@ -3,6 +3,9 @@
 A *slot* is the number that identifies a queue, tenant, handler or concurrency key here: its scope in the high bits, and
 its interned id in the low 32. Leased executions are counted by slot in memory only; a restart recounts them from the
 stored leases. A rate limit is a token bucket that fills by the replicated clock, and its row stores the content.
+
+The *default limit* applies to each named tenant that has no row. Its token buckets, and those of concurrency keys, are
+in buckets.py.
 """
 
 from __future__ import annotations
@@ -10,9 +13,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
+from itertools import filterfalse
 
+from raftsched.model.limits import DEFAULT_LIMIT_TENANT
+from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
 from raftsched.store import arrays, keys, rows
 from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
@@ -29,6 +36,7 @@ _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
 _KEY = 15 << 32
 # More than any lease asks for.
 _UNLIMITED = 1 << 29
+DEFAULT_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_TENANT, DEFAULT_LIMIT_TENANT)
 
 
 def queue_slot(queue: int) -> int:
@@ -92,12 +100,18 @@ class Limits:
         # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
         self.tenants: set[bytes] = set()
         self.handlers: set[bytes] = set()
+        # The default limit. It has no slot, and is in none of the fields above.
+        self.default: limit_rows.LimitRow | None = None
+        self.tenant_buckets, self.key_buckets = self.buckets = Buckets(writer, _TENANT), Buckets(writer, _KEY)
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
-            self._keep(slot_of_row(key, row), key, row)
+            if row.is_default:
+                self.default = row
+            else:
+                self._keep(slot_of_row(key, row), key, row)
         # Every execution of a lease may have a different tenant, which makes counting them costly. Tenants are
         # therefore counted only once any tenant has a limit.
-        self._counts_tenants = bool(self.tenants)
+        self._counts_tenants = bool(self.tenants or self.default)
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
 
@@ -108,17 +122,45 @@ class Limits:
             yield self._catalog.columns(arrays.ints(list(counts)).repeat(list(counts.values())))
 
     def __len__(self) -> int:
-        return len(self._limits)
+        return len(self._limits) + bool(self.default)
 
     def find(self, slot: int) -> limit_rows.LimitRow | None:
         found = self._limits.get(slot)
         return found[1] if found is not None else None
 
-    def put(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
-        if not self._counts_tenants and _is_of_tenant(slot):
+    def default_for(self, slot: int) -> limit_rows.LimitRow | None:
+        """Returns the default limit, if it applies to this slot."""
+        row = self.default
+        return row if row and _is_of_tenant(slot) and slot != _TENANT | row.id and slot not in self._limits else None
+
+    def refers_to(self, slot: int) -> bool:
+        """Whether a row needs the slot's name to keep its id."""
+        return slot in self._limits or (self.default is not None and slot == _TENANT | self.default.id)
+
+    def set_default(self, row: limit_rows.LimitRow | None) -> list[int]:
+        """Puts or deletes the default limit. Returns the slots that the old concurrency may have throttled.
+
+        Another rate or burst starts with full buckets: their clock skips the time that an empty one takes to fill.
+        """
+        old, self.default = self.default, row
+        if old and old.rate and (row is None or (row.rate, row.burst) != (old.rate, old.burst)):
+            self.tenant_buckets.advance(old.burst * EXECUTION // old.rate + 1)
+        if row is None:
+            self._writer.delete(self._table, DEFAULT_KEY)
+        else:
+            self._count_tenants()
+            self._writer.put(self._table, DEFAULT_KEY, row.pack())
+        return [*filter(_is_of_tenant, self._leased)]
+
+    def _count_tenants(self) -> None:
+        if not self._counts_tenants:
             self._counts_tenants = True
             for profiles in self._blocks():
                 self._count(self._by_tenant(profiles), 1)
+
+    def put(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
+        if _is_of_tenant(slot):
+            self._count_tenants()
         self._keep(slot, key, row)
         self._writer.put(self._table, key, row.pack())
 
@@ -143,22 +185,31 @@ class Limits:
         return self._leased.get(slot, 0)
 
     def concurrencies(self) -> list[tuple[bytes, int, int]]:
-        """Returns (key, leased executions, maximum) for each concurrency limit. Any thread may call it."""
+        """Returns (key, leased executions, maximum) for each concurrency limit. Any thread may call it.
+
+        The default limit has the count of its busiest tenant.
+        """
         limits = self._limits.copy().items()
-        return [(key, self.leased(slot), row.concurrency) for slot, (key, row) in limits if row.concurrency]
+        found = [(key, self.leased(slot), row.concurrency) for slot, (key, row) in limits if row.concurrency]
+        if (default := self.default) and default.concurrency:
+            counts = [count for slot, count in self._leased.copy().items() if self.default_for(slot)]
+            found.append((DEFAULT_KEY, max(counts, default=0), default.concurrency))
+        return found
 
     def weight(self, tenant: int) -> int:
         return self.weights.get(tenant, 1)
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
-        row = self.find(slot)
+        row = self.find(slot) or self.default_for(slot)
         if row is None or not (row.concurrency or row.rate):
             return None
         capacities = []
         if row.concurrency:
             capacities.append(row.concurrency - self._leased.get(slot, 0))
-        if row.rate:
+        if row.rate and row.is_default:
+            capacities.append(self.tenant_buckets.content(slot, rate_of(row.rate, row.burst), now_ms))
+        elif row.rate:
             capacities.append(content_at(row, now_ms) // EXECUTION)
         return max(0, min(capacities))
 
@@ -182,6 +233,27 @@ class Limits:
         self._count(slots := self._by_slot(profiles), 1)
         for slot in self._rated(slots):
             self._change_bucket(slot, -slots[slot], now_ms)
+        self._charge(profiles, slots, 1, now_ms)
+
+    def _charge(self, profiles: ProfileColumns, slots: Mapping[int, int], sign: int, now_ms: int) -> list[int]:
+        """Takes tokens from the buckets of the default limit and of keys, or refunds them. Returns their slots."""
+        of_tenants: dict[int, Charges] = {}
+        if self.default and self.default.rate:
+            rate = rate_of(self.default.rate, self.default.burst)
+            of_tenants = {slot: ((rate, sign * slots[slot]),) for slot in self._under_default(slots, self.default)}
+            self.tenant_buckets.charge(of_tenants, now_ms)
+        of_keys: dict[int, list[tuple[Rate, int]]] = {}
+        if any(traits.has_concurrency_key for traits in profiles.counts):
+            rated = profiles.take(profiles["concurrency_rate"].nonzero()[0])
+            pairs = zip(rated["concurrency_key"].tolist(), rated["concurrency_rate"].tolist(), strict=True)
+            for (key, per_1000_s), count in Counter(pairs).items():
+                of_keys.setdefault(_KEY | key, []).append((rate_of(per_1000_s), sign * count))
+            self.key_buckets.charge(of_keys, now_ms)
+        return [*of_tenants, *of_keys]
+
+    def _under_default(self, slots: Mapping[int, int], default: limit_rows.LimitRow) -> list[int]:
+        exempt, limits = _TENANT | default.id, self._limits
+        return [slot for slot in slots if _TENANT < slot < _HANDLER and slot != exempt and slot not in limits]
 
     def acquire_by_profile(self, profiles: ProfileColumns, counts: Mapping[int, int], now_ms: int) -> None:
         """Like `acquire`, for levels 1 to 3, which write a bucket once for each profile. `counts` is by profile id."""
@@ -199,14 +271,17 @@ class Limits:
         """
         slots, limits = self._by_slot(profiles), self._limits
         self._count(slots, -1)
-        return [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
+        eased = [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
+        if self.default and self.default.concurrency:
+            eased += filterfalse(self.tenant_buckets.empty.__contains__, self._under_default(slots, self.default))
+        return eased
 
     def refund(self, profiles: ProfileColumns, now_ms: int) -> list[int]:
         """Returns the tokens of unstarted executions to their buckets, up to the burst. Returns the buckets' slots."""
         slots = self._by_slot(profiles)
         for slot in (rated := self._rated(slots)):
             self._change_bucket(slot, slots[slot], now_ms)
-        return rated
+        return rated + self._charge(profiles, slots, -1, now_ms)
 
     def _rated(self, slots: Mapping[int, int]) -> list[int]:
         return sorted([slot for slot in self._limits.keys() & slots.keys() if self._limits[slot][1].rate])
@@ -250,18 +325,43 @@ class Allowance:
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}
         self._capacities: dict[int, int] = {}
+        # Whether tenants without a row may be limited. Empty buckets outlast a deleted default by a few leases.
+        self.has_default = bool(limits.default or limits.tenant_buckets.empty)
+        # By slot of a concurrency key: the tokens that the lease has taken at each rate.
+        self._tokens: dict[int, dict[Rate, int]] = {}
+        # The keys that were found without a token, with `Buckets.refill_ms`. The ready queue takes them out.
+        self.key_refills_ms: dict[int, int | None] = {}
 
     def left(self, slot: int) -> int:
         """Returns how many more executions the limit of a queue, tenant or handler admits."""
         if (capacity := self._capacities.get(slot)) is None:
-            capacity = self._limits.capacity(slot, self._now_ms)
+            is_empty = slot in self._limits.tenant_buckets.empty and slot not in self.limited
+            capacity = 0 if is_empty else self._limits.capacity(slot, self._now_ms)
             capacity = self._capacities[slot] = _UNLIMITED if capacity is None else capacity
         return capacity - self.spent.get(slot, 0)
 
-    def with_key(self, concurrency_key: int) -> int:
-        """Returns how many executions with this key are leased, or taken by this lease."""
+    def key_left(self, concurrency_key: int, concurrency_limit: int, rate: Rate | None) -> int:
+        """Returns how many more executions a key admits, for jobs with this limit and rate. It may be negative."""
         slot = _KEY | concurrency_key
-        return self._limits.leased_by_slot.get(slot, 0) + self.spent.get(slot, 0)
+        left = concurrency_limit - self._limits.leased_by_slot.get(slot, 0) - self.spent.get(slot, 0)
+        return min(left, self._tokens_left(slot, rate)) if rate else left
+
+    def take_tokens(self, concurrency_key: int, rate: Rate, count: int) -> int:
+        """Returns how many tokens the key has left afterwards."""
+        add_count(self._tokens.setdefault(slot := _KEY | concurrency_key, {}), rate, count)
+        return self._tokens_left(slot, rate)
+
+    def _tokens_left(self, slot: int, rate: Rate) -> int:
+        buckets, charges = self._limits.key_buckets, self._tokens.get(slot, {}).items()
+        if not (tokens := buckets.tokens(slot, rate, self._now_ms, charges)):
+            self.key_refills_ms[slot] = buckets.refill_ms(slot, self._now_ms, charges)
+        return tokens
+
+    def default_refill_ms(self, slot: int) -> int | None:
+        """Returns `Buckets.refill_ms` for a tenant without a row."""
+        row = self._limits.default
+        charges = [(rate_of(row.rate, row.burst), self.spent.get(slot, 0))] if row and row.rate else []
+        return self._limits.tenant_buckets.refill_ms(slot, self._now_ms, charges)
 
     def spend(self, slot: int, count: int) -> None:
         self.spent[slot] = self.spent.get(slot, 0) + count

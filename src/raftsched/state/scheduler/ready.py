@@ -10,9 +10,10 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
+from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.cursors import LAST, SHARED, USED, WHOLE_QUEUE, Cursors
-from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
-from raftsched.state.scheduler.limits import Allowance, handler_slot, queue_slot
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Run
+from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.round_robin import Turns, take_by_priority
@@ -46,6 +47,10 @@ class ReadyQueue:
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()
+        # The same for the default limit and for the rates of keys. Their times are by the bucket clocks (buckets.py),
+        # and only tell the lease loop when to propose.
+        self._default_throttles, self._key_throttles = Throttles(), Throttles()
+        self._all_throttles = self._throttles, self._default_throttles, self._key_throttles
         self._throttled_by_key: ByKey = {}
         # The lanes with at least `lanes.FULL` executions.
         self._full: set[tuple[TenantQueue, int]] = set()
@@ -112,13 +117,34 @@ class ReadyQueue:
             priorities = self._queues.setdefault(queue, {})
             if rank not in priorities:
                 leased = self._stats.limits.leased_by_slot
-                priorities[rank] = TenantQueues(self._new_kind, self._full, self._throttled_by_key, leased)
+                priorities[rank] = TenantQueues(queue, self._new_kind, self._full, self._throttled_by_key, leased)
             priorities[rank].add(runs)
+            self._throttle_empty(priorities[rank], runs)
+
+    def _throttle_empty(self, ready: TenantQueues, runs: Sequence[Run]) -> None:
+        """Throttles the tenants and lanes of new executions if their buckets are empty, so that no lease has to."""
+        limits = self._stats.limits
+        for tenant in {run[0] for run in runs} if limits.tenant_buckets.empty else ():
+            refill_ms = limits.tenant_buckets.empty.get(slot := tenant_slot(tenant))
+            if refill_ms and slot not in limits.slots and not ready.tenants[tenant].is_throttled:
+                ready.throttle_tenant(ready.tenants[tenant])
+                self._default_throttles.wait(ready.queue, slot, refill_ms, (ready.unthrottle_tenant, tenant))
+        for tenant, lane, _ in runs if limits.key_buckets.empty else ():
+            if self._await_token(ready, lane) and lane in ready.tenants[tenant].open_lanes:
+                ready.throttle_lane(ready.tenants[tenant], lane)
+
+    def _await_token(self, ready: TenantQueues, lane: int) -> bool:
+        """Returns whether the lane has a rate and an empty bucket, and if so notes the time of the next token."""
+        refill_ms = self._stats.limits.key_buckets.empty.get(slot := key_slot(lane & KEY_MASK))
+        if refill_ms is None or not ready.kinds[lane >> KEY_BITS].rate:
+            return False
+        self._key_throttles.wait(ready.queue, slot, refill_ms)
+        return True
 
     def _new_kind(self, kind: int) -> Kind:
-        handler, namespace, concurrency_limit = lanes.unpack_kind(kind)
+        handler, namespace, concurrency_limit, rate = lanes.unpack_kind(kind)
         names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
-        return Kind(*names, handler_slot(handler), concurrency_limit)
+        return Kind(*names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None)
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:
         """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""
@@ -131,7 +157,8 @@ class ReadyQueue:
         if not priorities:
             del self._queues[queue]
             self._cursors.forget((self.suspicion, queue, WHOLE_QUEUE))
-            self._throttles.forget(queue)
+            for throttles in self._all_throttles:
+                throttles.forget(queue)
 
     def _count(self, queue: int, by: int) -> None:
         name = self._catalog.queue_name(queue)
@@ -161,7 +188,10 @@ class ReadyQueue:
         allowance, throttles = selection.allowance, self._throttles
 
         def wait(slot: int, waiter: Waiter) -> None:
-            throttles.wait(queue, slot, allowance.refill_ms(slot), waiter)
+            if slot in allowance.limited:
+                throttles.wait(queue, slot, allowance.refill_ms(slot), waiter)
+            else:
+                self._default_throttles.wait(queue, slot, allowance.default_refill_ms(slot), waiter)
 
         throttles.ease_refilled(queue, self._stats.clock.now_ms)
         if not (limit := min(limit, allowance.left(queue_slot(queue)))):
@@ -176,6 +206,8 @@ class ReadyQueue:
             places.append(((self.suspicion, queue, rank), handlers.digest if foreign else SHARED))
             priorities.append(Turns(rank, ready, foreign, self._cursors.get(*places[-1]), allowance, wait))
         count, moved = take_by_priority(priorities, limit, self._cursors.get(*of_queue), allowance)
+        while allowance.key_refills_ms:
+            self._key_throttles.wait(queue, *allowance.key_refills_ms.popitem())
         if moved:
             selection.cursors[of_queue] = moved
         for turns, place in zip(priorities, places, strict=True):
@@ -212,10 +244,12 @@ class ReadyQueue:
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """Unthrottles what the limits at these slots (limits.py) have blocked. Call it when they may have capacity."""
-        self._throttles.ease(slots)
+        for throttles in self._all_throttles:
+            throttles.ease(slots)
         for slot in filter(self._throttled_by_key.__contains__, slots):
             for ready, lane in list(self._throttled_by_key[slot]):
-                ready.ease_lanes(lane)
+                if not self._await_token(ready, lane):
+                    ready.ease_lanes(lane)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
         """Unthrottles everything whose rate limit has refilled by `now_ms`."""
@@ -236,10 +270,13 @@ class ReadyQueue:
 
         Returns None without such a limit, during a pause, or if the queue has nothing for these handlers.
         """
-        if queue in self._stats.pauses or (refill_ms := self._throttles.refill_ms(self._ids.get(queue, 0))) is None:
+        limits, number = self._stats.limits, self._ids.get(queue, 0)
+        clocks = zip(self._all_throttles, (0, limits.tenant_buckets.ahead_ms, limits.key_buckets.ahead_ms), strict=True)
+        times_ms = [max(1, at_ms - ahead_ms) for one, ahead_ms in clocks if (at_ms := one.refill_ms(number))]
+        if queue in self._stats.pauses or not times_ms:
             return None
         has_work = any(len(ready.foreign_kinds(handlers)) < len(ready.kinds) for _, ready in self._priorities(queue))
-        return refill_ms if has_work else None
+        return min(times_ms) if has_work else None
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """Returns 0 if something can be leased now, else the result of `refill_ms`."""
@@ -273,7 +310,7 @@ class ReadyQueue:
             return 0
         size = 0
         for kind in list(ready.kinds_by_handler.get(handler_slot(handler), ())):
-            _, namespace, limit = lanes.unpack_kind(kind)
+            _, namespace, limit, _ = lanes.unpack_kind(kind)
             if last in (0, limit or namespace):
                 size += len(own.lanes.get(kind << KEY_BITS | key, b""))
         return size // ENTRY_BYTES
@@ -315,6 +352,6 @@ class ReadyQueue:
                 yield (self._ids.get(queue, 0), LOWEST_RANK - rank, tenant), own.lanes.copy()
 
     def _key(self, path: tuple[int, int, int], lane: int) -> bytes:
-        handler, namespace, limit = lanes.unpack_kind(lane >> KEY_BITS)
+        handler, namespace, limit, _ = lanes.unpack_kind(lane >> KEY_BITS)
         last = limit or (namespace if self._catalog.by_namespace else 0)
         return lane_keys.lane(*path, handler, lane & KEY_MASK, last)

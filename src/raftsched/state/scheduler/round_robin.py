@@ -75,13 +75,16 @@ class Turns:
                 rounds = 1 if self._is_contended and len(served) > 1 else left // sum(served.values()) or 1
                 served.clear()
             weight, used, asked = 1, 0, rounds if rounds < left else left
-            if has_limit := tenant in weights:
-                weight, slot = weights[tenant], tenant_slot(tenant)
+            if has_limit := allowance.has_default or tenant in weights:
+                weight, slot = weights.get(tenant, 1), tenant_slot(tenant)
                 used = self.used if tenant == self.last and self.used < weight else 0
                 asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.left(slot))
             got = self._pop(queue, kind, lane, 1) if asked == 1 else self._serve(turn, asked)
             if has_limit:
                 allowance.spend(slot, got)
+                # Throttling at once spares a later lease a whole round of exhausted tenants.
+                if queue.lanes and not allowance.left(slot):
+                    self._throttle(queue)
             self.last, self.used, served[tenant] = tenant, (used + got) % weight, weight
             left -= got
         return wanted - left
@@ -109,7 +112,7 @@ class Turns:
             if is_limited:
                 most = min(most, allowance.left(kind.handler_slot))
             if kind.concurrency_limit:
-                most = min(most, kind.concurrency_limit - allowance.with_key(lane & KEY_MASK))
+                most = min(most, allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate))
         if kind.concurrency_limit:
             allowance.spend(key_slot(lane & KEY_MASK), most)
             self._is_contended = True
@@ -117,8 +120,14 @@ class Turns:
             allowance.spend(kind.handler_slot, most)
             self._is_contended = True
         self.taken.append(self._ready.pop(queue, kind, lane, most))
+        if kind.rate and not allowance.take_tokens(lane & KEY_MASK, kind.rate, most) and lane in queue.lanes:
+            self._ready.throttle_lane(queue, lane)
         self.last_lanes[queue.tenant] = lane
         return most
+
+    def _throttle(self, queue: TenantQueue) -> None:
+        self._ready.throttle_tenant(queue)
+        self._wait(tenant_slot(queue.tenant), (self._ready.unthrottle_tenant, queue.tenant))
 
     def next_turn(self) -> Turn | None:
         """Returns the next lane of the next tenant that can give an execution. Throttles the blocked ones before it."""
@@ -138,9 +147,8 @@ class Turns:
             queue = ready.tenants[tenant]
             if self._eased and queue.is_throttled:
                 self._eased.open_next(queue, 0)
-            elif tenant in allowance.weights and not allowance.left(tenant_slot(tenant)):
-                ready.throttle_tenant(queue)
-                self._wait(tenant_slot(tenant), (ready.unthrottle_tenant, tenant))
+            elif (allowance.has_default or tenant in allowance.weights) and not allowance.left(tenant_slot(tenant)):
+                self._throttle(queue)
             elif turn := self._next_lane(queue, self.last_lanes.get(tenant) or self._cursors.get(tenant, 0)):
                 return turn
             position, misses = tenant, 0 if skips else misses + 1
@@ -178,7 +186,7 @@ class Turns:
                 self._barred.add(kind)
                 ready.throttled_kinds.add(kind)
                 self._wait(kind.handler_slot, (ready.unthrottle_kind, lane >> KEY_BITS))
-            elif kind.concurrency_limit and kind.concurrency_limit <= allowance.with_key(lane & KEY_MASK):
+            elif kind.concurrency_limit and allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
                 ready.throttle_lane(queue, lane)
             else:
                 return queue, kind, lane

@@ -16,6 +16,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Run
 from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
@@ -32,13 +33,14 @@ MOST_ON_DEMAND = 2_048
 
 @dataclass(slots=True, eq=False)
 class Kind:
-    """The lanes of all tenants with one handler, namespace and concurrency limit. A worker can run all or none."""
+    """The lanes of all tenants with one handler, namespace, and limit and rate per key. A worker runs all or none."""
 
     handler: str
     namespace: str
     handler_slot: int
     # 0 if the lanes have no concurrency key.
     concurrency_limit: int
+    rate: Rate | None
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
@@ -70,8 +72,7 @@ class TenantQueue:
 
 
 # The throttled lanes of a whole ready queue, as (their priority's TenantQueues, lane id), by the slot of their
-# concurrency key. No set is empty. Concurrency keys have no rate limit, so they need none of the timers of
-# throttles.py.
+# concurrency key. No set is empty.
 ByKey = dict[int, set[tuple["TenantQueues", int]]]
 
 
@@ -83,11 +84,13 @@ class TenantQueues:
 
     def __init__(
         self,
+        queue: int,
         new_kind: Callable[[int], Kind],
         full: set[tuple[TenantQueue, int]],
         by_key: ByKey,
         leased: Mapping[int, int],
     ) -> None:
+        self.queue = queue
         # The number of leased executions by slot (limits.py).
         self._leased = leased
         self._new_kind = new_kind

@@ -25,17 +25,19 @@ class Throttles:
         # By queue: a min-heap of (time, slot). An item that disagrees with `_until_ms` is stale.
         self._refills: dict[int, list[tuple[int, int]]] = {}
 
-    def wait(self, queue: int, slot: int, until_ms: int | None, waiter: Waiter) -> None:
-        self._waiters.setdefault(slot, {}).setdefault(queue, set()).add(waiter)
+    def wait(self, queue: int, slot: int, until_ms: int | None, *waiters: Waiter) -> None:
+        self._waiters.setdefault(slot, {}).setdefault(queue, set()).update(waiters)
         times = self._until_ms.setdefault(queue, {})
         if until_ms is not None and until_ms != times.get(slot):
             heappush(self._refills.setdefault(queue, []), (until_ms, slot))
         times[slot] = until_ms
 
     def ease(self, slots: Iterable[int]) -> None:
-        for slot in filter(self._waiters.__contains__, slots):
+        for slot in filter(self._waiters.__contains__, slots) if self._waiters else ():
             for queue, waiters in self._waiters.pop(slot).items():
-                del self._until_ms[queue][slot]
+                if self._until_ms[queue].pop(slot) is not None:
+                    # This drops the stale items at the top of the heap.
+                    self.refill_ms(queue)
                 for unthrottle, argument in waiters:
                     unthrottle(argument)
 

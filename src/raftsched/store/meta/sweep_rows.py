@@ -13,6 +13,8 @@ META_SWEEP = b"sweep_position"
 # An empty row that means that no further sweep is needed. It is deleted when any row stops referring to a profile, a
 # schedule or a name, which may have become unused.
 META_SWEPT = b"swept"
+# Present if a sweep has kept an unused name for its token bucket. Removing a bucket then requests another sweep.
+META_AWAITS_BUCKET = b"bucket_awaited"
 # (META_MARKS, kind u8, id // IDS_PER_ROW u32) -> a bit for each id, set once the current sweep has found it in use
 META_MARKS = b"sweep_marks"
 # A Bloom filter of the `interned` keys of removed namespaces, queues and handlers. When a list request filters by an

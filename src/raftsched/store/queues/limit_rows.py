@@ -7,6 +7,10 @@ from dataclasses import dataclass
 #   | content u64 (of the token bucket at at_ms, in millionths of an execution) | at_ms u64 | interned id u32
 LIMIT = struct.Struct(">IQIIQQI")
 
+# buckets: slot u64 -> time at which it is full u144 | time of the next token if it is empty, or 0, u80
+#   slot with id 0 -> how far the clock of that scope's buckets is ahead u224. See state/scheduler/buckets.py.
+BUCKET_BYTES, BUCKET_REFILL_BITS = 28, 80
+
 # meta: meta_keys.meta_cursor(prefix) -> a cursor, whose layout depends on the prefix:
 #   queue: executions leased since a priority below the highest was last served u8, 255 - that priority u8
 #   priority: the tenant served last u32, how many executions it has had of those that its weight allows in one round
@@ -36,6 +40,11 @@ class LimitRow:
     at_ms: int
     # The interned id of the queue, tenant or handler.
     id: int
+
+    @property
+    def is_default(self) -> bool:
+        """Whether this is the tenants' default limit. Its `id` is that of the empty tenant, which it does not limit."""
+        return not self.weight
 
     @classmethod
     def unpack(cls, value: bytes) -> "LimitRow":

@@ -1,7 +1,7 @@
 """The layout of the ready queue from level 4 on: appended blocks of executions, and the round-robin cursors.
 
     ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
-    ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u128
+    ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u160
 
 A block lists the executions of one queue that became ready in one second. A lease does not change the block. Instead, a
 record is *live* only while its execution is PENDING and no later record, in any block, lists it. When only `rewrite_at`
@@ -22,7 +22,7 @@ from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.environment import Reads
 
-# Names are interned ids. `rank` is LOWEST_RANK minus the priority. Without a concurrency key, key and limit are 0.
+# Names are interned ids. `rank` is LOWEST_RANK minus the priority. Without a concurrency key, its three fields are 0.
 READY = np.dtype(
     [
         ("queue", ">u4"),
@@ -31,6 +31,7 @@ READY = np.dtype(
         ("handler", ">u4"),
         ("namespace", ">u4"),
         ("concurrency_limit", ">u4"),
+        ("concurrency_rate", ">u4"),
         ("concurrency_key", ">u4"),
         ("execution", ">i8"),
     ]
@@ -38,7 +39,7 @@ READY = np.dtype(
 LOWEST_RANK = 255
 BLOCK_HEAD = struct.Struct(">QIB")
 CURSOR_KEY = struct.Struct(f">BIB{DIGEST_BYTES}sq")
-CURSOR_BYTES = 16
+CURSOR_BYTES = 20
 
 # Returns the state of each of these executions, with 0 for one that does not exist.
 Statuses = Callable[[Ints], Ints]

@@ -72,6 +72,8 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
     # restarted and forgotten the throttling. The replicas would then lease different executions.
     context.ready.unthrottle_refilled(context.now_ms)
     context.suspects.unthrottle_refilled(context.now_ms)
+    for buckets in context.limits.buckets:
+        buckets.advance(by_ms)
     context.now_ms = to_ms
     state.session_floor_ms = max(0, state.session_floor_ms - by_ms)
     reindexing.begin(context)

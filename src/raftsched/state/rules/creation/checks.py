@@ -95,6 +95,7 @@ def _valid_settings(data: bytes) -> tuple[command_pb2.Profile, int, bool]:
         ("catch_up_limit", 0, limits.CATCH_UP_MAX),
         ("catch_up_interval_ms", 0, limits.CATCH_UP_INTERVAL_MAX_MS),
         ("concurrency_limit", 0, limits.CONCURRENCY_MAX),
+        ("concurrency_rate", 0, limits.RATE_PER_S_MAX * 1000 if profile.concurrency_limit else 0),
         ("start_deadline_ms", 0, limits.START_DEADLINE_MAX_MS),
         ("max_elapsed_ms", 0, limits.MAX_ELAPSED_MAX_MS),
         ("retention_age_ms", 0, limits.RETENTION_AGE_MAX_MS),
