@@ -999,6 +999,7 @@ type Job struct {
 	Sends uint64 `protobuf:"varint,62,opt,name=sends,proto3" json:"sends,omitempty"`
 	// The average number of executions with this job's concurrency_key that are leased per second, as in
 	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
+	// Since 0.4.0.
 	ConcurrencyRatePerS float64 `protobuf:"fixed64,63,opt,name=concurrency_rate_per_s,json=concurrencyRatePerS,proto3" json:"concurrency_rate_per_s,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache

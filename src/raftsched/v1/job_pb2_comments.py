@@ -60,7 +60,7 @@ COMMENTS = {
     'raftsched.v1.Job.if_waiting': 'Input only, and only with a key.',
     'raftsched.v1.Job.max_delay': 'Input only, and only with a key and IF_WAITING_REPLACE. The job is due at most this long after it was created, however often its time is replaced. At least `delay`, and up to 10 years; no bound when unset.',
     'raftsched.v1.Job.sends': 'The number of creates that a job with a key stands for, including the first. Ignored in requests.',
-    'raftsched.v1.Job.concurrency_rate_per_s': "The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.",
+    'raftsched.v1.Job.concurrency_rate_per_s': "The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4. Since 0.4.0.",
     'raftsched.v1.IfWaiting': 'What a create does if a job with its key waits. It returns that job in both cases.',
     'raftsched.v1.IfWaiting.IF_WAITING_UNSPECIFIED': 'Means REPLACE.',
     'raftsched.v1.IfWaiting.IF_WAITING_REPLACE': 'The waiting job keeps its id, and gets the new payload, time, labels and settings.',

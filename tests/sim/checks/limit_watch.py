@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.scheduler.limits import key_slot, slots_of
+from raftsched.state.scheduler.limits import key_slot, slots_of, tenant_slot
 from raftsched.store import rows
 from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation
@@ -62,6 +62,11 @@ class LimitWatch:
         self.leased.update(slots)
         for slot in slots:
             limit = context.limits.find(slot)
+            if limit is None and slot == tenant_slot(profile.tenant) and profile.message.tenant:
+                limit = context.limits.default
+            elif slot == key_slot(profile.concurrency_key) and (rate := profile.message.concurrency_rate):
+                # The simulated jobs of one key all have the same rate.
+                limit = limit_rows.LimitRow(0, rate, max(1, rate // 1000), 1, 0, 0, 0)
             if limit is None:
                 self._buckets.pop(slot, None)
                 continue

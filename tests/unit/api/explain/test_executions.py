@@ -70,6 +70,18 @@ async def test_a_rate_limit_throttles_until_it_refills(harness: Harness) -> None
     await waits(harness, job, "WORKERS_BUSY")
 
 
+async def test_the_default_limit_and_the_rate_of_a_key_are_named(harness: Harness) -> None:
+    await harness.client.put_limit(LimitScope.TENANT, "*", rate_per_s=0.5)
+    _, of_tenant = [await harness.ready(tenant="acme") for _ in range(2)]
+    _, of_key = [await harness.ready(concurrency_key="db", concurrency_limit=9, concurrency_rate_per_s=1) for _ in "ab"]
+    harness.lease_after()
+    await waits(harness, of_tenant, "RATE_LIMITED", "tenant acme (by the default limit)", "0.5 a second")
+    await waits(harness, of_key, "RATE_LIMITED", "key db", "1 a second")
+    harness.advance(seconds=2)
+    for job in (of_tenant, of_key):
+        await waits(harness, job, "WORKERS_BUSY")
+
+
 async def test_a_taken_key_names_the_execution_that_uses_it(harness: Harness) -> None:
     _, job = [await harness.ready(concurrency_key="db", concurrency_limit=1) for _ in range(2)]
     harness.lease_after()

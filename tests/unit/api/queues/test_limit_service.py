@@ -2,6 +2,7 @@
 
 import threading
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -9,10 +10,12 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.queues import limit_service
-from raftsched.client import InvalidField, JobSpec, Limit, LimitScope
+from raftsched.client import InvalidField, JobSpec, Limit, LimitScope, LimitSpec, NodeTooOld
 from raftsched.client.async_client import Client
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
-from tests.unit.api.support import START_MS, Api, refused
+from tests.unit.api.support import START_MS, Api, refused, running_api
 
 EVERY = timedelta(minutes=1)
 QUEUE, TENANT, HANDLER = limit_pb2.LIMIT_SCOPE_QUEUE, limit_pb2.LIMIT_SCOPE_TENANT, limit_pb2.LIMIT_SCOPE_HANDLER
@@ -216,3 +219,33 @@ async def test_a_key_without_a_limit_has_a_limit_of_one(api: Api, sdk: Client) -
     assert list(api.core.lease(api.core.open_session()).jobs) == [first]
     assert (await sdk.update("vacuum", concurrency_key="")).concurrency_limit == 0
     assert (await sdk.update("vacuum", concurrency_key="disk")).concurrency_limit == 1
+
+
+async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.LEVEL_3) as api, Client(api.address) as client:
+        old = await client.put_limit(LimitScope.TENANT, "*", concurrency=2)
+        assert "put again at level 4" in old.warning
+        assert old.warning in (await client.health()).summary
+        with pytest.raises(NodeTooOld):
+            await client.create("h", delay=0, concurrency_key="k", concurrency_rate_per_s=1)
+        api.core.apply(command_pb2.Command(set_level={"level": levels.LEVEL_4, "release": "0.4.0"}))
+        assert not (await client.ensure_limit(LimitSpec(LimitScope.TENANT, "*", concurrency=2))).differences
+        assert [one async for one in client.limits()] == [old]
+        assert old.warning in (await client.health()).summary
+        changed = LimitSpec(LimitScope.TENANT, "*", concurrency=3)
+        assert [one.field for one in (await client.ensure_limit(changed)).differences] == ["concurrency", "applies_to"]
+        assert not (await client.ensure_limit(changed)).differences
+        assert [one.warning async for one in client.limits()] == [""]
+        assert old.warning not in (await client.health()).summary
+
+
+async def test_a_rate_needs_a_concurrency_key_and_goes_with_it(api: Api) -> None:
+    async with Client(api.address) as client:
+        for key, per_s in (("", 1), ("k", -1), ("k", 0.0015), ("k", 2e6), ("k", float("nan"))):
+            with pytest.raises(InvalidField, match="concurrency_rate_per_s"):
+                await client.create("h", every=EVERY, concurrency_key=key, concurrency_rate_per_s=per_s)
+        spec = JobSpec("h", every=EVERY, concurrency_key="k", concurrency_rate_per_s=2.5)
+        job, *_ = await client.create_many([spec] * 50)
+        assert (await client.get(job)).concurrency_rate_per_s == 2.5
+        assert (await client.update(job, concurrency_rate_per_s=4)).concurrency_rate_per_s == 4
+        assert (await client.update(job, concurrency_key="")).concurrency_rate_per_s == 0

@@ -16,7 +16,7 @@ def test_a_limit_is_put_listed_and_deleted(cli: CommandLine) -> None:
         *("limit", "put", "tenant", "acme", "--concurrency", "3", "--rate", "2.5", "--burst", "9", "--weight", "4")
     )
     expected = {"scope": "TENANT", "name": "acme", "concurrency": 3, "rate_per_s": 2.5, "burst": 9, "weight": 4}
-    assert stored == {**expected, "leased": 0}
+    assert stored == {**expected, "leased": 0, "warning": ""}
     cli.text("limit", "put", "queue", "slow", "--concurrency", "1")
     listed = cli.document("limit", "list")
     assert stored in listed["limits"]
@@ -35,9 +35,10 @@ def test_a_limit_that_makes_no_sense_is_a_usage_error(cli: CommandLine) -> None:
 
 def test_a_job_is_registered_with_a_concurrency_key(cli: CommandLine) -> None:
     job = cli.document(
-        *("job", "create", "x", "--run-at", "in 1h", "--concurrency-key", "db", "--concurrency-limit", "2")
+        *("job", "create", "x", "--run-at", "in 1h", "--concurrency-key", "db", "--concurrency-limit", "2"),
+        "--concurrency-rate=0.5",
     )
-    assert (job["concurrency_key"], job["concurrency_limit"]) == ("db", 2)
+    assert (job["concurrency_key"], job["concurrency_limit"], job["concurrency_rate_per_s"]) == ("db", 2, 0.5)
     assert "concurrency key" in cli.text("job", "get", str(job["id"]))
 
 

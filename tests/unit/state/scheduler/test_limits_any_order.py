@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.results import Leased
 from raftsched.state.scheduler import tenant_queues
 from raftsched.store import keys
@@ -29,7 +30,9 @@ NAMES = {
 }
 FIELDS = {1: "queue", 2: "tenant", 3: "handler"}
 SCOPED = st.sampled_from([(scope, name) for scope, names in NAMES.items() for name in names])
-KEYS = st.sampled_from([("", 0), ("", 0), ("k", 1), ("k", 3), ("l", 2)])
+KEYS = st.sampled_from(
+    [("", 0, 0), ("", 0, 0), ("k", 1, 0), ("k", 3, 0), ("k", 3, 500), ("k", 3, 4_000), ("l", 2, 1_000)]
+)
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
@@ -53,7 +56,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         self.session = self.node.open_session(*QUEUES, ttl_ms=3_600_000)
         for tenant in TENANTS:
             for handler in HANDLERS:
-                self.create("a", tenant, handler, 1, ("", 0), 6)
+                self.create("a", tenant, handler, 1, ("", 0, 0), 6)
 
     @rule(
         queue=st.sampled_from(QUEUES),
@@ -63,8 +66,10 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         key=KEYS,
         count=st.integers(1, 30),
     )
-    def create(self, queue: str, tenant: str, handler: str, priority: int, key: tuple[str, int], count: int) -> None:
-        name, limit = key
+    def create(
+        self, queue: str, tenant: str, handler: str, priority: int, key: tuple[str, int, int], count: int
+    ) -> None:
+        name, limit, rate = key
         self.node.create(
             count,
             due_ms=self.node.now_ms,
@@ -74,6 +79,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             priority=priority,
             concurrency_key=name,
             concurrency_limit=limit,
+            concurrency_rate=rate,
             payloads=[bytes(10)] * count,
         )
         self.node.fire()
@@ -97,6 +103,15 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         elif scoped not in self.rates or self.rates[scoped][:2] != (rate, burst):
             self.rates[scoped] = (rate, burst, [])
 
+    @rule(concurrency=st.sampled_from([0, 1, 3]), rate=st.sampled_from([0, 500, 4_000]))
+    def change_the_default(self, concurrency: int, rate: int) -> None:
+        put = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="*", concurrency=concurrency, rate=rate)
+        self.node.do(put if concurrency or rate else command_pb2.DeleteLimit(scope=put.scope, name=put.name))
+
+    @rule()
+    def reclaim(self) -> None:
+        self.node.reclaim(1)
+
     @rule(scoped=SCOPED)
     def delete(self, scoped: tuple[int, str]) -> None:
         self.node.do(command_pb2.DeleteLimit(scope=scoped[0], name=scoped[1]))
@@ -111,7 +126,10 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
     @rule(limit=st.sampled_from([1, 2, 7, 100]), bytes_limit=st.sampled_from([0, 35]))
     def lease(self, limit: int, bytes_limit: int) -> None:
         before = {scoped: self._held_under(scoped) for scoped in self.concurrency}
+        times_ms = [leasable_from_ms(self.node.machine._context, self.session, queue) for queue in QUEUES]
         block = self.node.lease(self.session, limit, *QUEUES, payload_bytes_limit=bytes_limit)
+        # The lease loop would have proposed this lease.
+        assert not block.executions or any(at_ms is not None and at_ms <= self.node.now_ms for at_ms in times_ms)
         for scoped, concurrency in self.concurrency.items():
             held = self._held_under(scoped)
             assert not concurrency or held == before[scoped] or held <= concurrency

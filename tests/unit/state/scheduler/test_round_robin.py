@@ -286,8 +286,8 @@ def test_a_turn_does_not_visit_each_freed_key_of_other_workers(node: Node, monke
     keyed = node.lease(open_with(node, "keyed"))
     node.ack(keyed.token, keyed.executions)
     session = open_with(node, "h")
-    visits, with_key = [], Allowance.with_key
-    monkeypatch.setattr(Allowance, "with_key", lambda allowance, key: visits.append(key) or with_key(allowance, key))
+    visits, key_left = [], Allowance.key_left
+    monkeypatch.setattr(Allowance, "key_left", lambda allowance, key: visits.append(key) or key_left(allowance, key))
     assert sorted(tenants(node, node.lease(session))) == sorted(names)
     assert len(visits) == len(set(visits))
 
