@@ -26,16 +26,18 @@ _REMOVAL_BITS = 12
 
 
 class Rate(NamedTuple):
-    """In fine time: how long one token takes to refill, and how long all of the burst but one token takes."""
+    """One token refills in the fine time `interval`, and all but one of the `burst` in `tolerance`."""
 
     interval: int
     tolerance: int
+    burst: int
 
 
 @lru_cache(maxsize=1_024)
 def rate_of(per_1000_s: int, burst: int = 0) -> Rate:
     interval = (1_000_000 << _FINE) // per_1000_s
-    return Rate(interval, (burst_of(per_1000_s, burst) - 1) * interval)
+    burst = burst_of(per_1000_s, burst)
+    return Rate(interval, (burst - 1) * interval, burst)
 
 
 # Numbers of tokens, each with the rate of the jobs that take them. A refund is negative.
@@ -84,8 +86,8 @@ class Buckets:
 
     def content(self, slot: int, rate: Rate, now_ms: int) -> int:
         """Returns the tokens that a bucket with one rate has by now, whatever its flag says. For any thread."""
-        missing = max(0, self._full.get(slot, 0) - (now_ms + self.ahead_ms << _FINE))
-        return max(0, (rate.tolerance - missing) // rate.interval + 1)
+        missing = self._full.get(slot, 0) - (now_ms + self.ahead_ms << _FINE)
+        return max(0, rate.burst + -missing // rate.interval) if missing > 0 else rate.burst
 
     def lacks_token(self, slot: int, now_ms: int) -> bool:
         """Whether the bucket is empty, and its next token is not due yet. For any thread."""
@@ -126,7 +128,7 @@ class Buckets:
         full, tolerance = self._full.get(slot, 0), None
         if full < now:
             full = now
-        for (interval, own_tolerance), count in charges:
+        for (interval, own_tolerance, _), count in charges:
             full += count * interval
             if tolerance is None or own_tolerance < tolerance:
                 tolerance = own_tolerance

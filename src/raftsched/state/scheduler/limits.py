@@ -131,7 +131,8 @@ class Limits:
     def default_for(self, slot: int) -> limit_rows.LimitRow | None:
         """Returns the default limit, if it applies to this slot."""
         row = self.default
-        return row if row and _is_of_tenant(slot) and slot != _TENANT | row.id and slot not in self._limits else None
+        applies = row and _TENANT < slot < _HANDLER and slot != _TENANT | row.id and slot not in self._limits
+        return row if applies else None
 
     def refers_to(self, slot: int) -> bool:
         """Whether a row needs the slot's name to keep its id."""
@@ -201,17 +202,25 @@ class Limits:
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
-        row = self.find(slot) or self.default_for(slot)
-        if row is None or not (row.concurrency or row.rate):
+        if (row := self.find(slot)) is None:
+            return self.default_capacity(slot, now_ms)
+        if not (row.concurrency or row.rate):
             return None
         capacities = []
         if row.concurrency:
             capacities.append(row.concurrency - self._leased.get(slot, 0))
-        if row.rate and row.is_default:
-            capacities.append(self.tenant_buckets.content(slot, rate_of(row.rate, row.burst), now_ms))
-        elif row.rate:
+        if row.rate:
             capacities.append(content_at(row, now_ms) // EXECUTION)
         return max(0, min(capacities))
+
+    def default_capacity(self, slot: int, now_ms: int) -> int | None:
+        """Like `capacity`, by the default limit alone."""
+        if (row := self.default_for(slot)) is None:
+            return None
+        free = row.concurrency - self._leased.get(slot, 0) if row.concurrency else _UNLIMITED
+        if row.rate and (tokens := self.tenant_buckets.content(slot, rate_of(row.rate, row.burst), now_ms)) < free:
+            return tokens
+        return free if free > 0 else 0
 
     def key_capacity(self, concurrency_key: int, concurrency_limit: int) -> int:
         """Returns how many more executions a concurrency key admits, for jobs that state this limit."""
@@ -335,8 +344,12 @@ class Allowance:
     def left(self, slot: int) -> int:
         """Returns how many more executions the limit of a queue, tenant or handler admits."""
         if (capacity := self._capacities.get(slot)) is None:
-            is_empty = slot in self._limits.tenant_buckets.empty and slot not in self.limited
-            capacity = 0 if is_empty else self._limits.capacity(slot, self._now_ms)
+            if slot in self.limited:
+                capacity = self._limits.capacity(slot, self._now_ms)
+            elif slot in self._limits.tenant_buckets.empty:
+                capacity = 0
+            else:
+                capacity = self._limits.default_capacity(slot, self._now_ms)
             capacity = self._capacities[slot] = _UNLIMITED if capacity is None else capacity
         return capacity - self.spent.get(slot, 0)
 
@@ -363,8 +376,10 @@ class Allowance:
         charges = [(rate_of(row.rate, row.burst), self.spent.get(slot, 0))] if row and row.rate else []
         return self._limits.tenant_buckets.refill_ms(slot, self._now_ms, charges)
 
-    def spend(self, slot: int, count: int) -> None:
-        self.spent[slot] = self.spent.get(slot, 0) + count
+    def spend(self, slot: int, count: int) -> int:
+        """Returns the new result of `left`, if that has been called for the slot."""
+        spent = self.spent[slot] = self.spent.get(slot, 0) + count
+        return self._capacities.get(slot, _UNLIMITED) - spent
 
     def refill_ms(self, slot: int) -> int | None:
         return self._limits.refill_ms(slot, self._now_ms, self.spent.get(slot, 0))

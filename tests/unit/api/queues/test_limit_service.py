@@ -222,7 +222,7 @@ async def test_a_key_without_a_limit_has_a_limit_of_one(api: Api, sdk: Client) -
 
 
 async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_3) as api, Client(api.address) as client:
+    async with running_api(tmp_path, level=levels.LEVEL_3) as api, Client([api.address]) as client:
         old = await client.put_limit(LimitScope.TENANT, "*", concurrency=2)
         assert "put again at level 4" in old.warning
         assert old.warning in (await client.health()).summary
@@ -240,7 +240,7 @@ async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: 
 
 
 async def test_a_rate_needs_a_concurrency_key_and_goes_with_it(api: Api) -> None:
-    async with Client(api.address) as client:
+    async with Client([api.address]) as client:
         for key, per_s in (("", 1), ("k", -1), ("k", 0.0015), ("k", 2e6), ("k", float("nan"))):
             with pytest.raises(InvalidField, match="concurrency_rate_per_s"):
                 await client.create("h", every=EVERY, concurrency_key=key, concurrency_rate_per_s=per_s)

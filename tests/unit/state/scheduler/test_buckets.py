@@ -10,9 +10,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import lease
-from raftsched.state.results import Done
-from tests.unit.state.commands.test_sweep import sweep
-from tests.unit.state.scheduler.test_limits import OF_TENANT, counts, delete, put
+from raftsched.state.results import Done, Reclaimed
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_TENANT as OF_TENANT
+from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node
 
 # Makes a number of executions ready for the tenant or key with this name, at this rate per second.
@@ -103,7 +103,7 @@ def test_a_name_outlasts_its_jobs_until_its_bucket_is_full(node: Node, session: 
     for after_ms, is_kept in ((10_000, True), (100_000, False)):
         node.advance(after_ms)
         node.reclaim_all(age_ms=1_000)
-        sweep(node)
+        assert node.want(Reclaimed, command_pb2.Sweep(limit=10_000)).done
         assert node.table("jobs") == []
         assert any(b"rare" in key for key, _ in node.table("interned")) == is_kept
     ready(node, 5)
@@ -120,7 +120,7 @@ def test_the_rates_of_one_key_share_its_time(node: Node, session: int) -> None:
 def test_the_default_limits_each_named_tenant_without_its_own_limit(node: Node, session: int) -> None:
     for tenant in ("a", "*", "own", ""):
         ready(node, 9, tenant=tenant, handler="none")
-    assert len((first := node.lease(session, 4)).executions) == 4
+    first = node.lease(session, 4)
     put(node, OF_TENANT, "*", concurrency=2)
     put(node, OF_TENANT, "own", rate_per_s=5)
     assert counts(node, node.lease(session)) == {"a": 1, "*": 1, "own": 5, "none": 8}

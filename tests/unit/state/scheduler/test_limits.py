@@ -11,11 +11,12 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
-from raftsched.state.results import Done, Leased, LimitStored
+from raftsched.state.results import Leased, LimitStored
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.scheduler.ring import Ring
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import job_pb2, limit_pb2
+from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node, cancel_command, profile
 
 OF_QUEUE, OF_TENANT, OF_HANDLER = (
@@ -26,25 +27,6 @@ OF_QUEUE, OF_TENANT, OF_HANDLER = (
 # The job settings that put a job under the limit of each scope, and the names of those limits.
 SETTINGS = {OF_QUEUE: {"queue": "q"}, OF_TENANT: {"tenant": "t"}, OF_HANDLER: {"handler": "work"}}
 NAMES = {OF_QUEUE: "q", OF_TENANT: "t", OF_HANDLER: "work"}
-
-
-def put(
-    node: Node, scope: int, name: str, *, concurrency: int = 0, rate_per_s: float = 0, burst: int = 0
-) -> LimitStored:
-    command = command_pb2.PutLimit(
-        scope=scope, name=name, concurrency=concurrency, rate=round(rate_per_s * 1000), burst=burst
-    )
-    return node.want(LimitStored, command)
-
-
-def delete(node: Node, scope: int, name: str) -> None:
-    node.want(Done, command_pb2.DeleteLimit(scope=scope, name=name))
-
-
-def counts(node: Node, leased: Leased) -> Counter[str]:
-    """Counts leased executions by tenant or by handler, whichever distinguishes them."""
-    profiles = [node.machine.profile(number) for number in leased.profiles]
-    return Counter(found.tenant or found.handler for found in profiles)
 
 
 # --- concurrency ---

@@ -287,7 +287,7 @@ def test_a_turn_does_not_visit_each_freed_key_of_other_workers(node: Node, monke
     node.ack(keyed.token, keyed.executions)
     session = open_with(node, "h")
     visits, key_left = [], Allowance.key_left
-    monkeypatch.setattr(Allowance, "key_left", lambda allowance, key: visits.append(key) or key_left(allowance, key))
+    monkeypatch.setattr(Allowance, "key_left", lambda own, key, *rest: visits.append(key) or key_left(own, key, *rest))
     assert sorted(tenants(node, node.lease(session))) == sorted(names)
     assert len(visits) == len(set(visits))
 
