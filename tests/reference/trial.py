@@ -37,7 +37,7 @@ _CHANCES = {
     "calendars": 0.3,
 }
 # Only seeds from FIRST_TREE_SEED on draw these, so that lower seeds keep the cases for which tests have chosen them.
-_TREE_CHANCES = {"trees": 0.6, "limits": 0.3, "few roots": 0.6}
+_TREE_CHANCES = {"trees": 0.6, "limits": 0.3, "few roots": 0.6, "default limit": 0.5}
 FIRST_TREE_SEED = 1_000
 _MEMORY = Path("/dev/shm")
 

@@ -83,7 +83,9 @@ class World:
             self.clients[namespace].put_calendar(calendar_of(self.model.closed[namespace]))
             self.newest_record = next(self.client.audit(page_size=1)).id
         if "limits" in features:
-            self.client.put_limit(LimitScope.TENANT, TENANT, concurrency=TENANT_LIMIT)
+            self.client.put_limit(
+                LimitScope.TENANT, "*" if "default limit" in features else TENANT, concurrency=TENANT_LIMIT
+            )
             self.newest_record = next(self.client.audit(page_size=1)).id
 
     def move_clock(self, now_ms: int) -> None:

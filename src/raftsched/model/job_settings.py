@@ -154,7 +154,7 @@ SETTINGS = (
             written=(1, None), zero="the default: 1 with a concurrency_key, and no limit without one"),
     Setting("concurrency_rate_per_s", "concurrency_rate", Topic.QUEUEING,
             "Maximum of leases per second for --concurrency-key, on average (0: no limit).",
-            option="--concurrency-rate", level=levels.LEVEL_4),
+            level=levels.LEVEL_4),
     Setting("dependencies.rule", "dependency_rule"),
 )
 # fmt: on

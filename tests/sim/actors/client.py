@@ -147,7 +147,7 @@ class SimClient(ChangeCalls):
         """Creates a single job that is due at once. The node fires and leases it in the entry that creates it."""
         record = self._record(depends=True)
         record.due_ms = record.asked_ms - self._rng.randint(0, 500)
-        draw_settings(record, self._rng)
+        draw_settings(record, self._rng, has_rates=self._is_level_4())
         await self._submit_creation([record])
 
     async def _create_batch(self) -> None:
@@ -198,11 +198,12 @@ class SimClient(ChangeCalls):
         draw_dependent_settings(record, rng)
         await self._submit_creation([record])
 
+    def _is_level_4(self) -> bool:
+        return all(node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes)
+
     def _maybe_make_error_step(self, record: JobRecord) -> None:
         """Gives the rule ANY_FAILED to every third job, while all nodes are at level 4."""
-        if len(self._ledger.jobs) % 3 == 0 and all(
-            node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes
-        ):
+        if len(self._ledger.jobs) % 3 == 0 and self._is_level_4():
             record.rule = ANY_FAILED
 
     def _is_any_gone(self, upstreams: list[str]) -> bool:
@@ -335,9 +336,7 @@ class SimClient(ChangeCalls):
         if hopeful and self._rng.random() < 0.6:
             dead = hopeful
         chosen = self._rng.sample(dead, min(len(dead), 2))
-        keeps = chosen[0] % 2 == 0 and all(
-            node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes
-        )
+        keeps = chosen[0] % 2 == 0 and self._is_level_4()
         replay = execution_pb2.ReplayDeadLettersRequest(execution_ids=chosen, keep_progress=keeps)
         try:
             replayed = await self._call("replay", replay)
@@ -403,7 +402,7 @@ class SimClient(ChangeCalls):
             # Due times are whole seconds, so that many jobs are due together.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
-            draw_settings(record, rng)
+            draw_settings(record, rng, has_rates=self._is_level_4())
         self._ledger.jobs[record.key] = record
         return record
 

@@ -26,13 +26,15 @@ def creation(records: list[JobRecord]) -> tuple[str, Any]:
     return "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=records[0].request_id)
 
 
-def draw_settings(record: JobRecord, rng: random.Random) -> None:
+def draw_settings(record: JobRecord, rng: random.Random, *, has_rates: bool) -> None:
     """Draws the settings that apply to both one-off and recurring jobs."""
     settings = record.settings
     if rng.random() < 0.3:
         settings.priority, settings.tenant = rng.randrange(10), rng.choice(("", "a", "b"))
     if rng.random() < 0.1:
         settings.concurrency_key, settings.concurrency_limit = rng.choice(("x", "y")), 2
+        if has_rates and settings.concurrency_key == "y":
+            settings.concurrency_key, settings.concurrency_rate_per_s = "rated", 1.9
     if rng.random() < 0.15:
         settings.start_deadline.FromMilliseconds(rng.choice((5_000, 20_000)))
     if rng.random() < 0.1:

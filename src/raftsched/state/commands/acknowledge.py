@@ -104,9 +104,8 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         pending = wanted.changed(status=ExecutionState.PENDING, attempt=wanted["attempt"] * has_history)
         context.executions.write(pending)
         make_ready(context, pending)
-        if context.limits:
-            # The next lease charges the rate limits again.
-            context.limits_eased(context.limits.refund(context.catalog.columns(pending["profile"]), context.now_ms))
+        # The next lease charges the rate limits again.
+        context.limits_eased(context.limits.refund(context.catalog.columns(pending["profile"]), context.now_ms))
         start_deadline.watch_again(context, pending)
     for execution_key, execution_row in leased.where(is_cancelled).items():
         end_as_revoked(context, execution_key, execution_row)

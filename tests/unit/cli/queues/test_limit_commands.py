@@ -36,7 +36,7 @@ def test_a_limit_that_makes_no_sense_is_a_usage_error(cli: CommandLine) -> None:
 def test_a_job_is_registered_with_a_concurrency_key(cli: CommandLine) -> None:
     job = cli.document(
         *("job", "create", "x", "--run-at", "in 1h", "--concurrency-key", "db", "--concurrency-limit", "2"),
-        "--concurrency-rate=0.5",
+        "--concurrency-rate-per-s=0.5",
     )
     assert (job["concurrency_key"], job["concurrency_limit"], job["concurrency_rate_per_s"]) == ("db", 2, 0.5)
     assert "concurrency key" in cli.text("job", "get", str(job["id"]))
