@@ -115,10 +115,13 @@ class Buckets:
             self._set_refill(slot, 0)
             self._removals.remove(_removal(slot, self._full.pop(slot)))
             self._writer.delete(self._table, keys.pack_id(slot))
+        if self.ahead_ms and not self._full:
+            self.ahead_ms = 0
+            self._writer.delete(self._table, keys.pack_id(self._scope))
         return slots
 
     def advance(self, by_ms: int) -> None:
-        """Moves the bucket clock ahead."""
+        """Moves the bucket clock ahead. It returns to the replicated clock when the last bucket is removed."""
         if self._full:
             self.ahead_ms += by_ms
             self._writer.put(self._table, keys.pack_id(self._scope), self.ahead_ms.to_bytes(BUCKET_BYTES))

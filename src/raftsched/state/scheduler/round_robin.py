@@ -16,7 +16,7 @@ from functools import cached_property
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.eased_lanes import EasedLanes
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
-from raftsched.state.scheduler.limits import Allowance, key_slot
+from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
 from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Waiter
 
@@ -76,7 +76,7 @@ class Turns:
                 served.clear()
             weight, used, asked = 1, 0, rounds if rounds < left else left
             if has_limit := allowance.has_default or tenant in weights:
-                weight, slot = weights.get(tenant, 1), queue.slot
+                weight, slot = weights.get(tenant, 1), tenant_slot(tenant)
                 used = self.used if tenant == self.last and self.used < weight else 0
                 asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.left(slot))
             got = self._pop(queue, kind, lane, 1) if asked == 1 else self._serve(turn, asked)
@@ -125,7 +125,7 @@ class Turns:
 
     def _throttle(self, queue: TenantQueue) -> None:
         self._ready.throttle_tenant(queue)
-        self._wait(queue.slot, (self._ready.unthrottle_tenant, queue.tenant))
+        self._wait(tenant_slot(queue.tenant), (self._ready.unthrottle_tenant, queue.tenant))
 
     def next_turn(self) -> Turn | None:
         """Returns the next lane of the next tenant that can give an execution. Throttles the blocked ones before it."""
@@ -145,7 +145,7 @@ class Turns:
             queue = ready.tenants[tenant]
             if self._eased and queue.is_throttled:
                 self._eased.open_next(queue, 0)
-            elif (allowance.has_default or tenant in allowance.weights) and not allowance.left(queue.slot):
+            elif (allowance.has_default or tenant in allowance.weights) and not allowance.left(tenant_slot(tenant)):
                 self._throttle(queue)
             elif turn := self._next_lane(queue, self.last_lanes.get(tenant) or self._cursors.get(tenant, 0)):
                 return turn

@@ -18,7 +18,7 @@ from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Run
-from raftsched.state.scheduler.limits import key_slot, tenant_slot
+from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 
 # If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes (eased_lanes.py).
@@ -54,10 +54,10 @@ class Kind:
 class TenantQueue:
     """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key."""
 
-    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "slot", "tenant")
+    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant")
 
     def __init__(self, tenant: int) -> None:
-        self.tenant, self.slot = tenant, tenant_slot(tenant)
+        self.tenant = tenant
         # By lane id. No lane is empty.
         self.lanes: dict[int, Entries] = {}
         self.open_lanes = Ring()

@@ -104,6 +104,7 @@ def test_a_name_outlasts_its_jobs_until_its_bucket_is_full(node: Node, session: 
         node.advance(after_ms)
         node.reclaim_all(age_ms=1_000)
         assert node.want(Reclaimed, command_pb2.Sweep(limit=10_000)).done
+        node.check()
         assert node.table("jobs") == []
         assert any(b"rare" in key for key, _ in node.table("interned")) == is_kept
     ready(node, 5)
@@ -140,6 +141,9 @@ def test_only_another_rate_or_a_delete_frees_the_tenants(node: Node, session: in
     delete(node, OF_TENANT, "*")
     assert leasable_from_ms(node, session) <= node.now_ms
     assert taken(node, session) == 6
+    node.advance(5_000)
+    node.reclaim()
+    assert node.table("buckets") == []
 
 
 def test_the_default_has_no_weight(node: Node) -> None:

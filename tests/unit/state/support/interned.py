@@ -32,6 +32,9 @@ def check_interned(table: Table) -> None:
     """Checks the interned rows. `table` is a function that returns the rows of the table with a given name."""
     meta = dict(table("meta"))
     is_swept = sweep_rows.META_SWEPT in meta and sweep_rows.META_SWEEP not in meta
+    # An unused name stays while it has a token bucket, whose removal must then request a sweep.
+    buckets = table("buckets") if sweep_rows.META_AWAITS_BUCKET in meta else ()
+    awaited = {(_KIND_OF_SCOPE.get(_id(key), keys.CONCURRENCY_KEY), _id(key[4:])) for key, _ in buckets}
     jobs = [rows.JobRow.unpack(job_row) for _, job_row in table("jobs")]
     profiles, schedules = ({_id(key) for key, _ in table(name)} for name in ("profiles", "schedules"))
     names = {keys.unpack_interned_text(key) for key, _ in table("interned") if key[0] not in _NAME_KINDS}
@@ -41,7 +44,7 @@ def check_interned(table: Table) -> None:
         ("names", names, _used_names(table)),
     ):
         assert used <= stored, f"{what} in use were removed: {used - stored}"
-        assert used == stored or not is_swept, f"unused {what} are left: {stored - used}"
+        assert stored <= used | awaited or not is_swept, f"unused {what} are left: {stored - used}"
     assert {_id(value) for _, value in table("profile_ids")} == profiles
     assert {_id(value) for _, value in table("schedule_ids")} == schedules
     assert {(key[0], _id(value)) for key, value in table("interned") if key[0] in _NAME_KINDS} == names
