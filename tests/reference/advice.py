@@ -16,6 +16,8 @@ _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue 
 _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
     "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
+    "WAITS_FOR_KEY": lambda world, job: world.model.is_behind(job),
+    "MERGED": lambda _, job: job.sends > 1,
     "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired or job.is_queue_paused,
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
@@ -69,6 +71,10 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
 def _is_true(world: World, job: Job, response: Explanation) -> bool:
     if response.execution_id:
         (execution,) = [one for one in job.executions if one.id == response.execution_id]
+        if response.reason in ("WAITS_FOR_KEY", "MERGED"):
+            return _OF_JOB[response.reason](world, job)
+        if response.reason == "NOT_DUE":
+            return execution.state == "WAITING" and execution.time_ms > world.model.now_ms
         return response.reason in _OF_EXECUTION and _OF_EXECUTION[response.reason](execution)
     if response.reason == "CALENDAR_EXCLUDED":
         named = [at for at in world.model.closed[job.spec.namespace] if f"{moment(at):%H:%M}" in response.summary]

@@ -3,7 +3,6 @@ breaks. Where the manual leaves an order open, the model first adopts the cluste
 """
 
 from tests.reference.jobs import ENDS, Job, has_schedule, ms
-from tests.reference.node import READY_ENOUGH
 from tests.reference.world import RuleBroken, Seen, Step, World
 
 _STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "SNOOZED": "WAITING", "LEASED": "RUNNING"}
@@ -30,12 +29,17 @@ def follow_time(world: World) -> None:
     If the queue is full, the model fires only the due jobs that the cluster fired.
     """
     model, seen = world.model, world.seen
-    is_full = sum(one.state == "PENDING" for one in seen.executions.values()) >= READY_ENOUGH
-    may_wait = is_full and "backlogs" in world.features
+    may_wait = world.is_queue_full
 
     def stays_unfired(job: Job) -> bool:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
+
+    def firing_order(job: Job) -> float:
+        """A child that is due together with a tick that replaces its parent may fire first, or be cancelled unfired."""
+        if job.parent and job.id in seen.jobs and seen.jobs[job.id].state == "CANCELLED":
+            return 0 if any(one.job_id == job.id for one in seen.executions.values()) else float("inf")
+        return job.next_ms
 
     follow_order(world, seen)
     for job in model.present():
@@ -52,7 +56,7 @@ def follow_time(world: World) -> None:
     model.advance_backfills()
     model.propagate_all()
     while due := [job for job in model.due() if not stays_unfired(job)]:
-        model.fire(min(due, key=lambda job: job.next_ms))
+        model.fire(min(due, key=firing_order))
     model.propagate_all()
     for job in model.present():
         job.order, job.overflow = [], set()
@@ -144,8 +148,8 @@ def _follow_retention(world: World) -> None:
             is_kept |= job.is_needed and one is job.executions[-1]
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
-            # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
-            job.skipped.clear()
+            # A downstream that is created later cannot tell a removed skip from a tick that ran before it existed.
+            job.skipped &= _listed_skips(world, job)
         is_dead = job.state in ("UPSTREAM_FAILED", "NOT_NEEDED") and any(
             one.id not in world.seen.jobs for one in job.upstreams
         )
@@ -154,12 +158,24 @@ def _follow_retention(world: World) -> None:
         job.is_gone = is_over and not job.is_needed and job.id not in world.seen.jobs
 
 
+def _listed_skips(world: World, job: Job) -> set[int]:
+    """Returns the skipped ticks that retention has left, because it met them while the job still had a downstream."""
+    was_upstream = any(job in one.upstreams for one in world.model.jobs.values())
+    found = world.client.occurrences(job.id) if was_upstream and job.id in world.seen.jobs else ()
+    spans = [
+        (ms(one.scheduled_for), ms(one.last_scheduled_for)) for one in found if one.skipped not in (None, "CALENDAR")
+    ]
+    return {at for at in job.skipped for first, last in spans if first <= at <= last}
+
+
 def _rule_of(step: Step, job: Job, difference: str) -> int:
     has_started = difference.startswith("has started")
     if job.spec.namespace != step.namespace and step.targets:
         return 2
     if has_started and job in step.targets and (job.is_cancelled or step.ends):
         return 1
+    if job.spec.key:
+        return 14
     if job.parent or any(one.family.spawns or one.family.wait for one in job.executions):
         return 12
     if job.is_retired:

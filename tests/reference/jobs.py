@@ -27,6 +27,10 @@ def has_schedule(spec: JobSpec) -> bool:
     return bool(spec.every or spec.cron)
 
 
+def key_of(spec: JobSpec) -> tuple[str, str, str | None]:
+    return spec.namespace, spec.handler, spec.key
+
+
 @dataclass(eq=False)
 class Backfill:
     id: int
@@ -184,6 +188,9 @@ class Job:
     # The id of its workflow, and its step name.
     workflow: int = 0
     step: str = ""
+    created_ms: int = 0
+    # The sends that it stands for, if it has a job key.
+    sends: int = 0
     # The next scheduled time, or None if the schedule has ended.
     next_ms: int | None = None
     fired: int = 0

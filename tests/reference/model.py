@@ -1,4 +1,6 @@
-"""The reference model of jobs and executions, written from the manual. `deployments.py` and `trees.py` extend it.
+"""The reference model of jobs and executions, written from the manual.
+
+`deployments.py`, `trees.py` and `job_keys.py` extend it.
 
 Each method specifies the effect of one call. A method returns False if the call must be refused.
 """
@@ -100,7 +102,7 @@ class Model:
     # --- calls about jobs ---
 
     def create(self, number: int, spec: JobSpec, upstreams: Iterable[Job], workflow: int = 0, step: str = "") -> Job:
-        job = self.jobs[number] = Job(number, spec, [*upstreams], workflow, step)
+        job = self.jobs[number] = Job(number, spec, [*upstreams], workflow, step, self.now_ms, 1 if spec.key else 0)
         if has_schedule(spec):
             job.next_ms = self.tick_after(job, self.now_ms)
         elif not job.upstreams:

@@ -11,7 +11,7 @@ from functools import partial
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns
-from tests.reference import comparison, rules, tree_calls
+from tests.reference import comparison, key_calls, rules, tree_calls
 from tests.reference.deployments import Key, Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.node import READY_ENOUGH
@@ -376,6 +376,7 @@ def change_executions(world: World, step: Step) -> None:
         ids = [one.id for one in chosen]
         step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}{_flags(settings)}"
         is_possible = verb != "replay" or not any(one.refuses_replay for one in chosen)
+        is_possible &= verb != "replay" or world.model.has_places_for(chosen)
         step.is_audited = is_possible and not chosen[0].is_cancel_requested
         if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids, **settings), is_possible, 0):
             for one in chosen:
@@ -401,6 +402,7 @@ def _lease(world: World, step: Step, limit: int) -> list[Execution]:
         step.text = f"lease {[*leased.executions]} of jobs {[*leased.jobs]}"
         world.node.started(leased)
         world.tokens |= dict.fromkeys(leased.executions, leased.token)
+        key_calls.check_leased(world, taken)
         rules.check_input(world, leased, taken)
         if "limits" not in world.features:
             rules.check_round_robin(world, taken)
@@ -553,12 +555,16 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     work_as_parent: (25, "trees"),
     tree_calls.send_signal: (5, "trees"),
     tree_calls.misuse_tree: (2, "trees"),
+    key_calls.send: (25, "job keys"),
+    key_calls.repeat_request: (4, "job keys"),
+    key_calls.cancel_by_key: (2, "job keys"),
+    key_calls.misuse_key: (1, "job keys"),
     finish: (8, None),
     wait: (8, None),
     remove_history: (4, "retention"),
 }
 # The weights that differ with the feature "few roots", while anything is unfinished. New roots would otherwise take
-# most leases, and few trees would reach their end.
+# most leases, and few trees and job keys would reach their end.
 WITH_FEW_ROOTS: dict[Operation, float] = {
     **dict.fromkeys((create_job, create_backlog, create_workflow, deploy, trigger_job, backfill_job), 0.3),
     change_jobs: 4,

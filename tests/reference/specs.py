@@ -30,6 +30,7 @@ JOB_NAMES = ("b", "e", "a", "d", "c")
 WORKFLOW_NAMES = ("etl", "sync")
 # A job name that moves between the steps of all workflows. With only one, two workflows never have to swap names.
 _MOVING_NAME = "load"
+_JOB_KEYS = ("post", "post", "user")
 CALENDAR = "closed"
 TENANT, TENANT_LIMIT = "acme", 2
 _RULES = [rule for rule in DependencyRule if rule != DependencyRule.UNSPECIFIED]
@@ -69,6 +70,13 @@ class Specs:
     def child(self) -> JobSpec:
         spec = self.root(recurs=False)
         return self._rng.choice((spec, replace(spec, labels={})))
+
+    def keyed(self) -> JobSpec:
+        rng, spec = self._rng, self.root(recurs=False)
+        bounded = {"if_waiting": "replace", "max_delay": spec.delay + timedelta(seconds=rng.choice((1, 45)))}
+        if_waiting = rng.choice(({}, {}, bounded, {"if_waiting": "keep"}))
+        if_running = rng.choice(({}, {}, *({"if_running": choice} for choice in ("queue", "skip", "replace"))))
+        return replace(spec, key=rng.choice(_JOB_KEYS), **if_waiting, **if_running)
 
     def downstream(
         self, upstreams: list[Any], *, recurs: bool, name: str | None = None, is_upstream: bool = False
@@ -207,6 +215,10 @@ def describe(resource: Resource | Node) -> str:
         f"deadline {spec.start_deadline}": spec.start_deadline,
         f"named {spec.name}": spec.name not in (None, resource.name),
         f"max_runs {spec.max_runs}": spec.max_runs,
+        f"key {spec.handler}/{spec.key}": spec.key,
+        "keep": spec.if_waiting == "keep",
+        f"if running {spec.if_running}": spec.if_running in ("skip", "replace"),
+        f"max_delay {spec.max_delay}": spec.max_delay,
         "tenant": spec.tenant,
         "concurrency key": spec.concurrency_key,
         "kept 1 s": spec.retention,

@@ -12,7 +12,7 @@ from raftsched.state.scheduler.queues import Queues
 from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.operations import OPERATIONS
-from tests.sim.mutants import tree_mutants
+from tests.sim.mutants import job_key_mutants, tree_mutants
 
 # Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
 # Seed 10 pauses a backfill, and closes a job's next tick. In seed 68, steps overlap that share only a job name.
@@ -20,6 +20,7 @@ from tests.sim.mutants import tree_mutants
 SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
 # In seed 1052, one command line cancels a parent and its child.
 TREE_SEEDS = (1052,)
+KEY_SEEDS = (2010,)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
@@ -27,7 +28,7 @@ FIRST_TREE_MUTANT_SEED = 1_060
 
 def test_the_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
-    for seed in (*SEEDS, *TREE_SEEDS):
+    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS):
         outcome = trial.run(seed)
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
@@ -54,6 +55,22 @@ def test_a_lost_wake_up_and_a_doubled_spawn_are_detected(
     mutant: Callable[[], AbstractContextManager[object]], text: str
 ) -> None:
     seeds = [seed for seed in range(FIRST_TREE_MUTANT_SEED, 1_300) if {"trees", "few roots"} <= trial.features_of(seed)]
+    with mutant():
+        assert any(text in fault.text for seed in seeds for fault in trial.run(seed).faults.values())
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("mutant", "text"),
+    [
+        (job_key_mutants.overtakes_the_job_ahead, "is ready too early"),
+        (job_key_mutants.keeps_the_old_arguments, "has the settings"),
+        (job_key_mutants.forgets_that_a_send_was_merged, "the repeat is answered with"),
+        (job_key_mutants.never_releases_the_waiting_job, "is still deferred"),
+    ],
+)
+def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextManager[object]], text: str) -> None:
+    seeds = [seed for seed in range(trial.FIRST_KEY_SEED, 2_100) if "job keys" in trial.features_of(seed)]
     with mutant():
         assert any(text in fault.text for seed in seeds for fault in trial.run(seed).faults.values())
 

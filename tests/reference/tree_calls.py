@@ -110,8 +110,7 @@ def _lease(world: World, execution: Execution) -> dict[str, int]:
 
 def _call(world: World, method: str, request: Message) -> Any:
     """Like `attempt`, for the calls that the SDK makes only inside a handler."""
-    client = world.client
-    return attempt(client._run, client._client._call(lambda stubs: getattr(stubs.children, method), request))
+    return attempt(world.call, "children", method, request)
 
 
 # --- users ---
@@ -149,7 +148,8 @@ def misuse_tree(world: World, step: Step) -> None:
         if one.state in SUSPENDED:
             calls[f"retry {one.id}"] = client.retry_execution, one.id
         # Without a lease, even a valid child is refused.
-        odd = step.rng.choice(({"name": "child"}, {"namespace": "other"})) if one.state == "RUNNING" else {}
+        oddities = [{"name": "child"}, {"namespace": "other"}] + [{"key": "post"}] * ("job keys" in world.features)
+        odd = step.rng.choice(oddities) if one.state == "RUNNING" else {}
         page = _page(one, "odd", Upload(world.tokens[one.id], 1, [replace(spec, **odd)]), 1, is_last=True)
         calls[f"spawn {odd} under {one.id}, which is {one.state}"] = _call, world, "SpawnChildren", page
     if calls:

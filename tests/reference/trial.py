@@ -39,6 +39,8 @@ _CHANCES = {
 # Only seeds from FIRST_TREE_SEED on draw these, so that lower seeds keep the cases for which tests have chosen them.
 _TREE_CHANCES = {"trees": 0.6, "limits": 0.3, "few roots": 0.6, "default limit": 0.5}
 FIRST_TREE_SEED = 1_000
+_KEY_CHANCES = {"job keys": 0.6}
+FIRST_KEY_SEED = 2_000
 _MEMORY = Path("/dev/shm")
 
 
@@ -68,6 +70,7 @@ def features_of(seed: int) -> frozenset[str]:
     rng = random.Random(f"features {seed}")
     chosen = [name for pair in _PAIRS for name in rng.choice((pair, pair[:1], pair[1:]))]
     chances = _CHANCES | _TREE_CHANCES if seed >= FIRST_TREE_SEED else _CHANCES
+    chances = chances | _KEY_CHANCES if seed >= FIRST_KEY_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 
@@ -105,7 +108,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
 def _make(world: World, step: Step) -> Operation:
     """Draws operations until one finds something to act on, and returns that operation."""
     weights = {one: weight for one, (weight, feature) in OPERATIONS.items() if feature in (None, *world.features)}
-    if {"trees", "few roots"} <= world.features and any(job.unfinished for job in world.model.present()):
+    has_few_roots = "few roots" in world.features and not world.features.isdisjoint(("trees", "job keys"))
+    if has_few_roots and any(job.unfinished for job in world.model.present()):
         weights = {one: WITH_FEW_ROOTS.get(one, weight) for one, weight in weights.items()}
     world.move_clock(world.node.now_ms + 10)
     while not step.text:

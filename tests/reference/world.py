@@ -3,16 +3,18 @@
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
+
+from google.protobuf.message import Message
 
 from raftsched.client import Event, EventBatch, Execution, Job, LimitScope, RaftschedError, SyncClient
 from raftsched.state.queries.feed import FeedFilter, read_batch
 from tests.reference.deployments import Resource
+from tests.reference.job_keys import JobKeys
 from tests.reference.jobs import MINUTE_MS
 from tests.reference.jobs import Job as ModelJob
-from tests.reference.node import Wire
+from tests.reference.node import READY_ENOUGH, Wire
 from tests.reference.specs import TENANT, TENANT_LIMIT, calendar_of
-from tests.reference.trees import Trees
 
 NAMESPACES = ("default", "staging")
 
@@ -45,6 +47,14 @@ class Step:
     removes_history: bool = False
 
 
+class Request(NamedTuple):
+    """A call with a request id, which a later step may repeat."""
+
+    step: Step
+    call: Callable[[], Any]
+    answer: Any
+
+
 @dataclass(frozen=True)
 class Seen:
     """A snapshot of all jobs and executions by id, with the events since the previous snapshot."""
@@ -64,7 +74,7 @@ class World:
     def __init__(self, wire: Wire, features: frozenset[str]) -> None:
         self.wire, self.node, self.features = wire, wire.node, features
         self.session = self.node.open()
-        self.model = Trees(self.node.now_ms)
+        self.model = JobKeys(self.node.now_ms)
         self.clients: dict[str, SyncClient] = {namespace: wire.client(namespace) for namespace in NAMESPACES}
         self.client = self.clients["default"]
         # The application's file for each namespace.
@@ -74,6 +84,7 @@ class World:
         # By handler: the number of consecutive leases that have passed over its waiting work.
         self.passed_over: dict[str, int] = {}
         self.newest_record = 0
+        self.requests: list[Request] = []
         # The (command, reason, job state) of each advice from `why` that has already been run.
         self.advised: set[object] = set()
         self._index = 0
@@ -87,6 +98,17 @@ class World:
                 LimitScope.TENANT, "*" if "default limit" in features else TENANT, concurrency=TENANT_LIMIT
             )
             self.newest_record = next(self.client.audit(page_size=1)).id
+
+    def call(self, service: str, method: str, request: Message) -> Any:
+        """Calls an RPC directly, where the SDK hides the call or a part of its response."""
+        client = self.client
+        return client._run(client._client._call(lambda stubs: getattr(getattr(stubs, service), method), request))
+
+    @property
+    def is_queue_full(self) -> bool:
+        """Whether the node may leave due work unfired."""
+        ready = sum(one.state == "PENDING" for one in self.seen.executions.values())
+        return "backlogs" in self.features and ready >= READY_ENOUGH
 
     def move_clock(self, now_ms: int) -> None:
         self.node.now_ms = self.model.now_ms = now_ms

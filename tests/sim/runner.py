@@ -36,7 +36,7 @@ class SeedResult:
 
 
 def run_seed(
-    seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool, trees: bool
+    seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool, trees: bool, keys: bool
 ) -> SeedResult:
     """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
@@ -45,7 +45,7 @@ def run_seed(
         gc.freeze()
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     settings = for_outages(settings) if outages else settings
-    settings = for_trees(settings) if trees else settings
+    settings = for_trees(settings, keys=keys) if trees or keys else settings
     try:
         outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
     except Violation as error:
@@ -88,9 +88,11 @@ def for_outages(settings: Settings) -> Settings:
     )
 
 
-def for_trees(settings: Settings) -> Settings:
-    """Returns settings for `--trees`: the seed's cluster and faults, with the clients and workers of trees.py."""
-    return replace(settings, has_trees=True, has_services=False, has_deployments=False, has_namespaces=False)
+def for_trees(settings: Settings, *, keys: bool = False) -> Settings:
+    """Returns settings for `--trees` or `--keys`: the seed's cluster and faults, with other clients and workers."""
+    return replace(
+        settings, has_trees=True, has_keys=keys, has_services=False, has_deployments=False, has_namespaces=False
+    )
 
 
 def run_seeds(
@@ -103,10 +105,18 @@ def run_seeds(
     consensus: bool,
     outages: bool,
     trees: bool,
+    keys: bool,
 ) -> Iterator[SeedResult]:
     """Yields the result of each seed, in order of completion."""
     one = partial(
-        run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus, outages=outages, trees=trees
+        run_seed,
+        minutes=minutes,
+        mixed=mixed,
+        corrected=corrected,
+        consensus=consensus,
+        outages=outages,
+        trees=trees,
+        keys=keys,
     )
     if jobs <= 1:
         yield from map(one, seeds)

@@ -23,6 +23,7 @@ from tests.sim.actors.access_admin import AccessAdmin
 from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
+from tests.sim.actors.job_keys import KeyClient
 from tests.sim.actors.namespace_admin import NamespaceAdmin, slow_moves
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
@@ -32,6 +33,7 @@ from tests.sim.actors.trees import TreeClient, TreeWorker, slow_trees
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
 from tests.sim.checks.final_checks import StateView, check_final_state, is_drained
+from tests.sim.checks.job_key_watch import JobKeyWatch
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.searches import check_searches
 from tests.sim.checks.tree_watch import TreeWatch
@@ -106,6 +108,8 @@ class Settings:
     has_deployments: bool = False
     # Whether the clients and workers are those of trees.py.
     has_trees: bool = False
+    # Whether the clients are those of job_keys.py. Requires `has_trees`.
+    has_keys: bool = False
     # Whether sweeps run back to back, in steps so small that other commands interleave with them.
     sweeps_always: bool = False
     # The interval at which nodes compare their whole content; 0 means never.
@@ -222,6 +226,10 @@ class Simulation:
         if settings.has_trees:
             worker_type, client_type = partial(TreeWorker, watch=self._trees), partial(TreeClient, watch=self._trees)
             self.witness.on_new_entry = self._trees.entry_applied
+        self._job_keys = JobKeyWatch(self.ledger)
+        if settings.has_keys:
+            client_type = partial(KeyClient, watch=self._trees, key_watch=self._job_keys)
+            self.witness.on_execution_changed = self._job_keys.execution_changed
         self.workers = [
             worker_type(
                 FIRST_WORKER + at,
@@ -440,6 +448,8 @@ class Simulation:
             return self._corrections.check(StateView(engine.machine, engine.store))
         if self._outages:
             return self._outages.check(StateView(engine.machine, engine.store))
+        if self.settings.has_keys:
+            self._job_keys.check_finally()
         if self.settings.has_trees:
             return self._trees.check_finally(StateView(engine.machine, engine.store))
         if self.settings.has_deployments:
@@ -506,7 +516,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
         again += " --mixed" if simulation.settings.upgrade_share else ""
         again += " --outages" if simulation.settings.has_outages else ""
-        again += " --trees" if simulation.settings.has_trees else ""
+        again += " --keys" if simulation.settings.has_keys else " --trees" if simulation.settings.has_trees else ""
         again += " --corrected" if simulation.settings.ahead_ms else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"

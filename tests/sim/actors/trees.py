@@ -5,7 +5,7 @@ The usual accounting knows only the jobs that clients create, so seeds with tree
 
 import asyncio
 import random
-from collections.abc import Generator, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
@@ -54,7 +54,7 @@ def slow_trees() -> Iterator[None]:
         yield
 
 
-def _job(handler: str, origin: Origin, rng: random.Random) -> job_pb2.Job:
+def draw_job(handler: str, origin: Origin, rng: random.Random) -> job_pb2.Job:
     retry = {"max_attempts": 3, "initial_backoff": timedelta(milliseconds=200)}
     delay = timedelta(seconds=rng.choice((0, 0, 0, 1)))
     return job_pb2.Job(handler=handler, payload=origin.payload(), delay=delay, retry=retry)
@@ -109,7 +109,7 @@ class TreeWorker(SimWorker):
         rng = self._rng
         origin = Origin(depth, leased.job_id, spawn, leased.token, size=rng.randint(0, 5))
         handlers = (*_LEAVES, PARENT) if depth < _DEPTH else _LEAVES
-        jobs = [_job(rng.choice(handlers), origin._replace(position=at), rng) for at in range(origin.size)]
+        jobs = [draw_job(rng.choice(handlers), origin._replace(position=at), rng) for at in range(origin.size)]
         page = partial(
             child_pb2.SpawnChildrenRequest, execution_id=leased.execution, token=leased.token, key=str(spawn), upload=1
         )
@@ -163,8 +163,11 @@ class TreeClient(SimClient):
         self._watch = watch
         self._roots: list[int] = []
 
+    def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
+        return (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root)
+
     async def _run(self) -> None:
-        choices = (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root)
+        choices = self._choices()
         while self.is_open:
             await asyncio.sleep(self._rng.uniform(0.05, 1.5))
             try:
@@ -181,7 +184,7 @@ class TreeClient(SimClient):
     async def _create_root(self) -> None:
         self._requests += 1
         request = job_pb2.CreateJobRequest(
-            job=_job(PARENT, Origin(), self._rng), request_id=f"{self.number}-{self._requests}"
+            job=draw_job(PARENT, Origin(), self._rng), request_id=f"{self.number}-{self._requests}"
         )
         self._roots.append((await self._call("create", request)).job.id)
         if self._rng.random() < 0.3:

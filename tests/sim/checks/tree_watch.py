@@ -20,7 +20,7 @@ CHECK_EVERY_MS = 500
 
 
 class Origin(NamedTuple):
-    """The payload of a job in a tree. A root has only zeros."""
+    """The payload of a job in a tree. A root has only zeros, except that `position` numbers the sends with keys."""
 
     depth: int = 0
     parent: int = 0
@@ -93,7 +93,8 @@ class TreeWatch:
                 raise Violation(f"execution {number} has succeeded before its children ended: {children}")
             if row.status not in OVER and children.keys() & archive.jobs.keys():
                 raise Violation(f"retention has removed a child of the unfinished execution {number}")
-            if row.status == ExecutionState.SNOOZED and self._is_wait_over(number, row, children):
+            # Without a token, it was never leased, and is deferred by its job key.
+            if row.status == ExecutionState.SNOOZED and row.token and self._is_wait_over(number, row, children):
                 raise Violation(f"a wake-up is lost: execution {number} still waits, with the children {children}")
 
     def _check_lists(self) -> None:

@@ -14,6 +14,7 @@ from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.node.engine import Engine
 from raftsched.raft.replica import Replica
+from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
@@ -107,6 +108,8 @@ class Witness:
         self.counts = Counts()
         # Called once for each entry, with the machine that applied it first.
         self.on_new_entry: Callable[[Machine, bytes], None] = lambda _machine, _entry: None
+        # Called once for each change of an execution, with its id and its new row.
+        self.on_execution_changed: Callable[[ApplyContext, int, bytes], None] = lambda _context, _execution, _row: None
         self.archive = Archive()
         self.audit = AuditWatch()
         self.bulk = BulkWatch()
@@ -335,6 +338,7 @@ class Witness:
                 self.archive.began(row.job, execution)
                 self.history.fired(machine._context, execution, row)
                 continue
+            self.on_execution_changed(machine._context, execution, value)
             self.worker_groups.changed(machine._context, execution, old, value)
             if status in _OVER:
                 self.history.ended_ms.setdefault(execution, now_ms)

@@ -463,6 +463,7 @@ class SimNode:
             "backfill": self._backfills.CreateBackfill,
             "cancel_backfill": self._backfills.CancelBackfill,
             "cancel": self._jobs.CancelJob,
+            "CancelJobsByKey": self._jobs.CancelJobsByKey,
             "pause": self._jobs.PauseJob,
             "resume": self._jobs.ResumeJob,
             "trigger": self._jobs.TriggerJob,

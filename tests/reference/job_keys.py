@@ -1,0 +1,92 @@
+"""Extends the reference model with job keys, as the manual and job.proto state them.
+
+Unlike the cluster, the model stores nothing for a key. It finds the two places among the unfinished jobs.
+"""
+
+from collections.abc import Sequence
+
+from raftsched.client import JobSpec
+from tests.reference.jobs import ENDS, Execution, Job, key_of, ms
+from tests.reference.trees import Trees
+
+
+class JobKeys(Trees):
+    """The model, extended with sends that may be merged into an earlier job."""
+
+    def places(self, spec: JobSpec) -> tuple[Job | None, Job | None]:
+        """Returns the job of the spec's key that has begun, and the one that waits."""
+        if not spec.key:
+            return None, None
+        jobs = [job for job in self.present() if key_of(job.spec) == key_of(spec) and job.state not in ENDS]
+        (begun,) = [job for job in jobs if any(one.attempts for one in job.unfinished)] or [None]
+        (waiting,) = [job for job in jobs if job is not begun] or [None]
+        return begun, waiting
+
+    def is_behind(self, job: Job) -> bool:
+        """Whether the job waits for the end of another job with its key."""
+        begun, waiting = self.places(job.spec)
+        return begun is not None and job is waiting
+
+    def may_start(self, execution: Execution) -> bool:
+        """Whether its key allows a lease. A replace may have moved its time into the future."""
+        job = execution.job
+        return not job.spec.key or (execution.time_ms <= self.now_ms and not self.is_behind(job))
+
+    def merge(self, spec: JobSpec) -> Job | None:
+        """Applies a send to the jobs of its key. Returns the job that absorbs it, or None if it needs a new job."""
+        begun, waiting = self.places(spec)
+        if begun and spec.if_running == "replace":
+            self._revoke(begun)
+        # New arguments must not meet the progress and the children that a replay has inherited.
+        is_outdated = waiting and len(waiting.executions) > 1 and spec.if_waiting != "keep"
+        if waiting and self._is_too_late(waiting):
+            self._miss_deadline(waiting)
+            waiting = None
+        elif is_outdated:
+            self._revoke(waiting)
+            waiting = None
+        if waiting and spec.if_waiting != "keep":
+            self._replace(waiting, spec)
+        skips = begun and spec.if_running == "skip" and not begun.unfinished[0].is_cancel_requested
+        if absorbing := waiting or (begun if skips else None):
+            absorbing.sends += 1
+        return absorbing
+
+    def cancel_by_key(self, spec: JobSpec) -> list[Job]:
+        jobs = [job for job in reversed(self.places(spec)) if job]
+        for job in jobs:
+            self._revoke(job)
+        return jobs
+
+    def has_places_for(self, dead_letters: Sequence[Execution]) -> bool:
+        """Whether each of these replays would find the waiting place of its key free."""
+        specs = [one.job.spec for one in dead_letters if one.job.spec.key]
+        return len({*map(key_of, specs)}) == len(specs) and not any(self.places(spec)[1] for spec in specs)
+
+    def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
+        return self.has_places_for([execution]) and super().replay(execution, keep_progress=keep_progress)
+
+    def _is_too_late(self, job: Job) -> bool:
+        deadline_ms = job.unfinished[0].deadline_ms if job.has_fired else self._deadline_ms(job, job.next_ms)
+        return deadline_ms is not None and deadline_ms <= self.now_ms
+
+    def _miss_deadline(self, job: Job) -> None:
+        """Ends the job even if a pause or a backlog has kept it from firing."""
+        if not job.has_fired:
+            self.fire(job)
+        self.expire()
+
+    def _revoke(self, job: Job) -> None:
+        self.stop(job)
+        job.is_cancelled = True
+
+    def _replace(self, job: Job, spec: JobSpec) -> None:
+        time_ms = self.now_ms + ms(spec.delay)
+        if spec.max_delay is not None:
+            time_ms = min(time_ms, job.created_ms + ms(spec.max_delay))
+        job.spec = spec
+        if not job.has_fired:
+            job.next_ms = time_ms
+        for one in job.unfinished:
+            one.spec, one.payload = spec, spec.payload
+            one.time_ms, one.deadline_ms = time_ms, self._deadline_ms(job, time_ms)
