@@ -20,7 +20,9 @@ from tests.sim.mutants import job_key_mutants, tree_mutants
 SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
 # In seed 1052, one command line cancels a parent and its child.
 TREE_SEEDS = (1052,)
-KEY_SEEDS = (2010,)
+# In seed 2010, `why` must not advise a bulk replay that a job key would refuse in part.
+# Seed 2116 cancels by key.
+KEY_SEEDS = (2010, 2116)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060

@@ -79,11 +79,15 @@ def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:
 
 
 def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> set[int]:
-    """Returns the jobs of the dead letters with a similar error (the failure group `group`) that refuse a replay."""
-    if not (ctx.view.state().jobs_cancelled or ctx.view.cursor(ctx.view.tables.families).first()):
-        return set()
+    """Returns the jobs of the dead letters with a similar error (the failure group `group`) that may refuse a replay.
+
+    Any job with a key may do so, because the replay of another dead letter can take the key's waiting place.
+    """
     similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
     found = take(similar, limit=_MAX_COST, max_cost=_MAX_COST).items
     jobs = {execution: rows.number_at(row, rows.EXECUTION_JOB) for execution, row in found}
     in_cancelled_trees = {job for execution, job in jobs.items() if _is_in_cancelled_tree(ctx, job, execution)}
-    return in_cancelled_trees | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
+    keyed = {
+        jobs[one] for one, row in found if ctx.profile(rows.number_at(row, rows.EXECUTION_PROFILE)).message.has_key
+    }
+    return keyed | in_cancelled_trees | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
