@@ -14,7 +14,7 @@ from tests.reference.world import Request, RuleBroken, Step, World, attempt, exp
 
 RULE = 14
 # For each send: the id of the job that does its work, and whether the send was merged.
-Answers = list[tuple[int, bool]]
+Outcomes = list[tuple[int, bool]]
 
 
 def send(world: World, step: Step) -> None:
@@ -30,11 +30,11 @@ def send(world: World, step: Step) -> None:
         specs += rng.choices((similar, _draw(world, step), plain), (3, 3, 1))
     step.text, step.rule = f"{way.__name__[1:]} {'; '.join(map(describe, specs))}", RULE
     call = partial(way, world, specs, f"send-{len(world.requests)}")
-    answers = _request(world, step, call)
-    for spec, (number, is_merged) in zip(specs, answers, strict=True):
+    outcomes = _request(world, step, call)
+    for spec, (number, is_merged) in zip(specs, outcomes, strict=True):
         job = model.merge(spec)
         if (model.jobs.get(number), is_merged) != (job, job is not None):
-            raise RuleBroken(RULE, f"a send is answered with {number, is_merged}, not with {job or 'a new job'}")
+            raise RuleBroken(RULE, f"a send returns {number, is_merged}, not {job or 'a new job'}")
         step.targets.append(job or model.create(number, spec, ()))
         step.is_audited |= job is None
 
@@ -47,18 +47,18 @@ def _draw(world: World, step: Step) -> JobSpec:
     return replace(spec, handler=like.handler, key=like.key)
 
 
-def _create(world: World, specs: list[JobSpec], request_id: str) -> Answers:
+def _create(world: World, specs: list[JobSpec], request_id: str) -> Outcomes:
     job = world.client.create_spec(*specs, request_id=request_id)
     return [(job.id, job.merged)]
 
 
-def _batch(world: World, specs: list[JobSpec], request_id: str) -> Answers:
+def _batch(world: World, specs: list[JobSpec], request_id: str) -> Outcomes:
     request = job_pb2.BatchCreateJobsRequest(jobs=[job_message(spec, "") for spec in specs], request_id=request_id)
     response = world.call("jobs", "BatchCreateJobs", request)
     return [*zip(response.job_ids, response.merged or [False] * len(specs), strict=True)]
 
 
-def _bulk(world: World, specs: list[JobSpec], request_id: str) -> Answers:
+def _bulk(world: World, specs: list[JobSpec], request_id: str) -> Outcomes:
     """Sends the jobs as the SDK does with concurrent creates."""
     requests = [{"job": job_message(spec, ""), "request_id": f"{request_id}-{at}"} for at, spec in enumerate(specs)]
     response = world.call("jobs", "BulkCreateJobs", job_pb2.BulkCreateJobsRequest(requests=requests))
@@ -78,10 +78,10 @@ def cancel_by_key(world: World, step: Step) -> None:
 
 def _request(world: World, step: Step, call: Callable[[], list]) -> list:
     """Makes a call that must be accepted, and keeps it for `repeat_request`."""
-    expect(answer := attempt(call), True, RULE)
-    step.text += f" -> {answer}"
-    world.requests.append(Request(step, call, answer))
-    return answer
+    expect(result := attempt(call), True, RULE)
+    step.text += f" -> {result}"
+    world.requests.append(Request(step, call, result))
+    return result
 
 
 def repeat_request(world: World, step: Step) -> None:
@@ -89,11 +89,11 @@ def repeat_request(world: World, step: Step) -> None:
     if world.requests:
         first = step.rng.choice(world.requests[-5:])
         step.text, step.rule, step.namespace = f"repeat {first.step.text}", RULE, first.step.namespace
-        answer = attempt(first.call)
+        result = attempt(first.call)
         # A create cannot return a job that no longer exists.
-        is_not_found = isinstance(answer, RaftschedError) or (0, False) in answer
-        if answer != first.answer and not (is_not_found and any(job.is_gone for job in first.step.targets)):
-            raise RuleBroken(RULE, f"the repeat is answered with {answer}")
+        is_not_found = isinstance(result, RaftschedError) or (0, False) in result
+        if result != first.result and not (is_not_found and any(job.is_gone for job in first.step.targets)):
+            raise RuleBroken(RULE, f"the repeat returns {result}")
 
 
 def misuse_key(world: World, step: Step) -> None:

@@ -67,7 +67,7 @@ def test_a_lost_wake_up_and_a_doubled_spawn_are_detected(
     [
         (job_key_mutants.overtakes_the_job_ahead, "is ready too early"),
         (job_key_mutants.keeps_the_old_arguments, "has the settings"),
-        (job_key_mutants.forgets_that_a_send_was_merged, "the repeat is answered with"),
+        (job_key_mutants.forgets_that_a_send_was_merged, "the repeat returns"),
         (job_key_mutants.never_releases_the_waiting_job, "is still deferred"),
     ],
 )

@@ -52,7 +52,7 @@ class Request(NamedTuple):
 
     step: Step
     call: Callable[[], Any]
-    answer: Any
+    result: Any
 
 
 @dataclass(frozen=True)

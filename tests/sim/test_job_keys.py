@@ -31,7 +31,7 @@ def test_job_keys_survive_all_faults(seed: int) -> None:
     [
         (job_key_mutants.overtakes_the_job_ahead, "two jobs of the key"),
         (job_key_mutants.keeps_the_old_arguments, "the last send is lost"),
-        pytest.param(job_key_mutants.forgets_that_a_send_was_merged, "has another answer", marks=pytest.mark.soak),
+        pytest.param(job_key_mutants.forgets_that_a_send_was_merged, "has another result", marks=pytest.mark.soak),
         pytest.param(job_key_mutants.never_releases_the_waiting_job, "all that was due", marks=pytest.mark.soak),
     ],
 )

@@ -39,7 +39,7 @@ class KeyClient(TreeClient):
         super().__init__(number, **parts)
         self._key_watch = key_watch
         self._key_of: dict[int, Key] = {}
-        # For each confirmed request: the replicated time before its first try, its method, itself and its answer.
+        # For each confirmed request: the replicated time before its first try, its method, itself and its result.
         self._confirmed: list[tuple[int, str, Message, object]] = []
 
     def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
@@ -95,20 +95,20 @@ class KeyClient(TreeClient):
     async def _request(self, call: Call, method: str, request: Any) -> tuple[list[int], list[bool]]:
         self._requests += 1
         request.request_id, asked_ms = f"{self.number}-{self._requests}", self._cluster_ms()
-        answer = _answer(await self._call(method, request))
+        result = _result(await self._call(method, request))
         call.confirmed_us = self._timeline.now_us
-        self._confirmed.append((asked_ms, method, request, answer))
-        return answer
+        self._confirmed.append((asked_ms, method, request, result))
+        return result
 
     async def _repeat_request(self) -> None:
         asked_ms, method, request, first = self._rng.choice(self._confirmed[-6:])
         if self._cluster_ms() - asked_ms < REPEATS_WITHIN_MS:
-            if (answer := _answer(await self._call(method, request))) != first:
-                raise Violation(f"a repeat has another answer: {answer}, not {first}")
+            if (result := _result(await self._call(method, request))) != first:
+                raise Violation(f"a repeat has another result: {result}, not {first}")
             self._ledger.count("repeats")
 
 
-def _answer(response: Any) -> tuple[list[int], list[bool]]:
+def _result(response: Any) -> tuple[list[int], list[bool]]:
     """Returns the job ids and the `merged` flags of a send or a cancel."""
     if isinstance(response, job_pb2.CreateJobResponse):
         return [response.job.id], [response.merged]
