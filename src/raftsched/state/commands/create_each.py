@@ -71,7 +71,8 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
         ]
         idempotency_keys.remember_each(context, [*new], requests)
         known.update(zip(new, requests, strict=True))
-    if not context.is_own:
+    # With job keys, every replica needs the results, since the audit record names the jobs that absorbed sends.
+    if not (context.is_own or sends):
         return CreatedEach(())
     return CreatedEach(
         [
