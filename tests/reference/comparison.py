@@ -148,7 +148,7 @@ def _follow_retention(world: World) -> None:
             is_kept |= job.is_needed and one is job.executions[-1]
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
-            # A downstream that is created later cannot tell a removed skip from a tick that ran before it existed.
+            # A later downstream cannot distinguish a removed skip from a tick that ran before it existed.
             job.skipped &= _listed_skips(world, job)
         is_dead = job.state in ("UPSTREAM_FAILED", "NOT_NEEDED") and any(
             one.id not in world.seen.jobs for one in job.upstreams

@@ -20,7 +20,7 @@ def keeps_the_old_arguments() -> AbstractContextManager[Any]:
 
 
 def forgets_that_a_send_was_merged() -> AbstractContextManager[Any]:
-    """A repeated request is told that its jobs are new."""
+    """The response to a repeated request says that its jobs are new."""
     unpack = Known.unpack
     return mock.patch.object(Known, "unpack", lambda value: replace(unpack(value), merged=()))
 
