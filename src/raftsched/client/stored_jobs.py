@@ -29,9 +29,13 @@ def unregistered_job(job: bytes) -> Job:
     return convert.job_value(message)
 
 
+def stored_message(job: bytes) -> job_pb2.Job:
+    """Parses the result of `job_bytes`, and tolerates bytes that are not a job."""
+    return _creation("", job).request.job
+
+
 def stored_key(job: bytes) -> ScopedKey | None:
-    """Returns the job key in the result of `job_bytes`. Bytes that are not a job have none."""
-    return scoped_key(_creation("", job).request.job)
+    return scoped_key(stored_message(job))
 
 
 def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:

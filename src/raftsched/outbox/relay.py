@@ -43,7 +43,7 @@ from raftsched.client.errors import (
     Unavailable,
 )
 from raftsched.client.messages.fields import as_span
-from raftsched.client.stored_jobs import create_each, stored_key
+from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
 from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
@@ -247,7 +247,7 @@ class Relay:
         blocked: dict[ScopedKey | None, RaftschedError] = {}
         registered, error = 0, None
         while some := [*itertools.islice(rows, ROUND_ROWS)]:
-            for wave in key_waves(some, lambda row: stored_key(row.job)):
+            for wave in key_waves(some, lambda row: stored_message(row.job)):
                 done = self._send_wave(wave, blocked)
                 registered, error = registered + done.registered, done.error or error
         return _Round(registered, error)
@@ -269,7 +269,7 @@ class Relay:
             after_id = page[-1].id
 
     def _send_wave(self, wave: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
-        """Registers the jobs of rows that share no job key, and deletes each row, sets it aside or leaves it waiting.
+        """Registers the jobs of one of the `key_waves`, and deletes each row, sets it aside or leaves it waiting.
 
         A row that keeps waiting adds its key and error to `blocked`. Later rows of that key get the error too.
 

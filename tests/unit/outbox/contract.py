@@ -308,6 +308,11 @@ class RelayContract:
             assert slow._send(claimed) == (3, None)
         assert [(job.payload, job.sends) for job in self.cluster.jobs()] == [(b"c", 3), (b"other", 1)]
 
+    def test_the_last_of_many_edits_wins(self):
+        self.write_edits(*"abcdefgh")
+        assert self.relay().hand_over() == 8
+        assert [(job.payload, job.sends) for job in self.cluster.jobs()] == [(b"h", 8)]
+
     def test_a_repeated_round_does_not_change_the_job_of_a_key(self):
         self.write_edits("a")
         self.die_before_deleting()

@@ -1,10 +1,10 @@
 """Creates jobs that have separate request ids in few bulk calls, each job with an outcome of its own."""
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from functools import partial
-from itertools import chain
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import Any, TypeVar
 
 from raftsched.client import tracing
@@ -57,7 +57,7 @@ async def create_together(client: ClientPart, creations: Sequence[Creation]) -> 
 
     If the cluster is unavailable for the client's timeout, that error is raised, and later requests are not tried.
     """
-    waves = key_waves(creations, lambda one: scoped_key(one.request.job))
+    waves = key_waves(creations, lambda one: one.request.job)
     for together in chain.from_iterable(map(_bulks, waves)):
         if len(together) > 1:
             request = job_pb2.BulkCreateJobsRequest(requests=[one.request for one in together])
@@ -83,18 +83,25 @@ def scoped_key(job: job_pb2.Job) -> ScopedKey | None:
     return (job.namespace or "default", job.handler, job.key) if job.key else None
 
 
-def key_waves(sends: Iterable[T], key_of: Callable[[T], ScopedKey | None]) -> Iterable[list[T]]:
-    """Groups sends so that the nth send of each job key is in the nth group. Sends without a key are in the first.
+def key_waves(sends: Sequence[T], job_of: Callable[[T], job_pb2.Job]) -> Iterable[list[T]]:
+    """Groups sends into waves, each of which must be complete before the next. Sends without a key are in the first.
 
-    Two sends of a key must not share a bulk call. If only the older one needed a retry, it would replace the newer one.
+    A node decides a bulk call in order, but a request that alone needs a retry then arrives after newer ones. In a
+    series of sends with the same key, queue and policies, either the first or the last determines the job's arguments.
+    So these two get waves of their own, and all between them share one.
     """
+    by_key: dict[ScopedKey, list[tuple[int, object]]] = {}
+    for position, job in enumerate(map(job_of, sends)):
+        if key := scoped_key(job):
+            by_key.setdefault(key, []).append((position, (job.queue, job.if_waiting, job.if_running)))
+    wave_of: dict[int, int] = {}
+    for of_key in by_key.values():
+        series = ([position for position, _ in alike] for _, alike in groupby(of_key, itemgetter(1)))
+        parts = (part for first, *rest in series for part in ([first], rest[:-1], rest[-1:]) if part)
+        wave_of |= {position: wave for wave, part in enumerate(parts) for position in part}
     waves: dict[int, list[T]] = {}
-    seen: Counter[ScopedKey | None] = Counter()
-    for send in sends:
-        key = key_of(send)
-        waves.setdefault(seen[key], []).append(send)
-        if key is not None:
-            seen[key] += 1
+    for position, send in enumerate(sends):
+        waves.setdefault(wave_of.get(position, 0), []).append(send)
     return waves.values()
 
 

@@ -7,9 +7,11 @@ from typing import Any
 import pytest
 
 from raftsched.client import IdempotencyConflict, IfWaiting, InvalidField, JobSpec, JobState, NotSentYet, Task, Worker
+from raftsched.client.calls.create_together import key_waves
 from raftsched.client.messages import batches
 from raftsched.client.tasks.delivery import deliver_together
 from raftsched.testing import LocalCluster
+from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks.test_delivery import Collected
 from tests.waiting import DEADLINE_S
@@ -143,3 +145,9 @@ def test_a_wrong_setting_is_named(refresh: Task[..., int], settings: dict[str, A
 def test_a_task_with_a_schedule_has_no_key() -> None:
     with pytest.raises(InvalidField, match=r"^key: "):
         keyed_task(Worker(), every=60)
+
+
+def test_only_the_ends_of_a_series_of_like_sends_need_calls_of_their_own() -> None:
+    edit, keep = job_pb2.Job(key="k"), job_pb2.Job(key="k", if_waiting="IF_WAITING_KEEP")
+    jobs = [edit, edit, job_pb2.Job(), edit, edit, edit, keep, keep, job_pb2.Job(key="l"), edit]
+    assert [*key_waves(range(len(jobs)), jobs.__getitem__)] == [[0, 2, 8], [1, 3, 4], [5], [6], [7], [9]]
