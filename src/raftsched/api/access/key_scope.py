@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from raftsched.api.access.guard import call_of
-from raftsched.api.access.request_scope import check_queue
+from raftsched.api.access.request_scope import check_jobs, check_queue
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
@@ -40,3 +40,5 @@ def _rehearse(grant: Grant, uses: Iterable[_KeyUse], view: View) -> None:
         for job in [waiting_job_of_key(view, *key)] if spares_begun else key_rows.unfinished_jobs(view, *key):
             if job and (record := get_job(view, job)):
                 check_queue(grant, record.profile.queue)
+        if isinstance(use, job_pb2.Job) and use.if_waiting != job_pb2.IF_WAITING_KEEP:
+            check_jobs(grant, view, filter(None, [waiting_job_of_key(view, *key)]))

@@ -145,3 +145,21 @@ async def test_a_batch_has_a_limited_number_of_different_keys(sdk: Client, monke
             await sdk.create_many(specs)
     monkeypatch.setattr(batches, "BATCH_KEYS", 2)
     assert await sdk.create_many([JobSpec("h"), *by_text, *by_handler]) == [1, 2, 3, 2, 4, 5, 6, 7, 8, 2]
+
+
+async def test_a_send_cannot_start_a_downstream_job_outside_the_grant(tmp_path: Path) -> None:
+    async with two_teams(tmp_path) as teams:
+        editor = await teams.client(Role.EDITOR)
+        upstream = (await editor.create("h", key="k", delay=3_600)).id
+        between = (await editor.create("h", depends_on=[upstream])).id
+        assert (await editor.create("h", key="k", delay=3_600)).merged
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(decision, "MAX_CHECKED_EDGES", 1)
+            with pytest.raises(PermissionDenied, match="too many"):
+                await editor.create("h", key="k")
+        shell = (await teams.admin.create("h", queue="shell", depends_on=[between])).id
+        with pytest.raises(PermissionDenied, match="shell"):
+            await editor.create("h", key="k")
+        jobs = job("l"), job("k"), job("k", if_waiting="IF_WAITING_KEEP")
+        outcomes = await bulk(teams.api, *jobs, metadata=bearer(teams.tokens[0]))
+        assert outcomes == [(shell + 1, False), "PERMISSION_DENIED", (upstream, True)]

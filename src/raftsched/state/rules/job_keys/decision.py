@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import islice
 
 from raftsched.model.errors import PermissionDenied
 from raftsched.state.context import ApplyContext
@@ -11,10 +12,13 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
 
 # The fewest sends that take the fast path for unused keys. Both paths make the same writes.
 UNCONTESTED_FROM = 100
+# The most rows of dependencies that one command reads to check a caller's queues.
+MAX_CHECKED_EDGES = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +92,27 @@ def _stored(context: ApplyContext, job_key: bytes, job_row: bytes, execution_row
     return one
 
 
+def _require_downstream_queues(context: ApplyContext, replaced: dict[tuple[frozenset[str], str], set[bytes]]) -> None:
+    """Refuses to replace jobs that would start a job of their namespace outside the caller's queues, as an update does.
+
+    `replaced` has the jobs by the caller's queues and their namespace.
+    """
+    writer, left = context.writer, MAX_CHECKED_EDGES
+    for (allowed, namespace), job_keys in replaced.items():
+        seen, newest = {keys.NO_JOB}, sorted(job_keys)
+        while newest:
+            edges = (edge for job_key in newest for edge, _ in with_prefix(writer, context.tables.edges, job_key))
+            found = [edge[keys.ID_BYTES :] for edge in islice(edges, left + 1)]
+            if (left := left - len(found)) < 0:
+                raise PermissionDenied("The key's job has too many dependent jobs to check their queues.", field="key")
+            seen.update(newest := sorted(set(found) - seen))
+            for _, job_row in job_table.get_many(writer, newest):
+                source = context.catalog.profile(job_row[rows.JOB_PROFILE]).source
+                if source.namespace == namespace and source.queue not in allowed:
+                    message = f"A job in the queue {source.queue}, which the caller may not use, depends on this one."
+                    raise PermissionDenied(message, field="key")
+
+
 class Decision:
     """The combined outcome of a command's sends. Raises PermissionDenied."""
 
@@ -112,6 +137,7 @@ class Decision:
 
         now_ms, first = context.now_ms, context.state.jobs + 1
         settings = [((profile.queue,), profile.start_deadline_ms) for profile in profiles]
+        restricted: dict[tuple[frozenset[str], str], set[bytes]] = {}
         for number, (digest, text, policy) in enumerate(sends):
             occupants = self.places.setdefault(digest, []) if digest else []
             one = self._absorber(occupants, policy) if occupants else None
@@ -122,6 +148,9 @@ class Decision:
             elif one.job_row:
                 self.absorbing[one.job] = one
             if not one.sends or (policy.replaces and not one.has_begun):
+                if policy.queues and one.job_row:
+                    scope = policy.queues, profiles[jobs.profiles[number]].namespace
+                    restricted.setdefault(scope, set()).add(keys.pack_id(one.job))
                 one.send, one.sent_ms, one.due_ms = number, now_ms, jobs.due_ms[number]
                 if digest and policy.max_delay_ms is not None:
                     one.due_ms = min(one.due_ms, one.created_ms + policy.max_delay_ms)
@@ -129,6 +158,7 @@ class Decision:
                 one.is_past_deadline = 0 < deadline_ms <= now_ms - one.due_ms
             one.sends += 1
             self.job_ids.append(one.job)
+        _require_downstream_queues(context, restricted)
 
     def _absorber(self, occupants: list[Occupant], policy: Policy) -> Occupant | None:
         """Removes the jobs that a send ends from `occupants`, and returns the job into which it is merged, if any."""
