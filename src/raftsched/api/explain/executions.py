@@ -4,7 +4,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 """
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
-from raftsched.api.explain.job_keys import explain_deferred
+from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_deferred
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
@@ -115,8 +115,9 @@ def _cancelled(
         )
     is_replaceable = settings.has_key or settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE
     replaced = ", or replaced by a newer run" if is_replaceable else ""
+    remedy = CANCELLED_REMEDY if settings.has_key else "the audit trail shows who did it"
     return cancelled_with_tree(ctx, row.job, subject) or make_explanation(
-        "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail shows who did it", f"audit --job {row.job}"
+        "CANCELLED", f"{subject} was cancelled{replaced}", remedy, f"audit --job {row.job}"
     )
 
 

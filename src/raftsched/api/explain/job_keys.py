@@ -8,6 +8,9 @@ from raftsched.store import rows
 from raftsched.store.jobs import key_rows
 from raftsched.v1.explain_pb2 import Explanation
 
+# The audit trail does not index a send by the job that it cancels.
+CANCELLED_REMEDY = "if the audit trail shows no cancel, a newer send with its key has replaced it"
+
 
 def explain_job_ahead(ctx: ExplainContext, job: int, subject: str) -> list[Explanation]:
     """Returns [] unless another job of the key must end first."""

@@ -9,7 +9,7 @@ from itertools import islice
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.context import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
 from raftsched.api.explain.executions import explain_execution
-from raftsched.api.explain.job_keys import explain_job_ahead
+from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_job_ahead
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
 from raftsched.api.explain.occurrences import explain_annotations, explain_occurrence
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
@@ -111,7 +111,7 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
             summary = f"{name} was cancelled on {ctx.at(job.row.cancelled_ms)}"
             summary += ", by a caller or by a newer send with its key" if job.key else ""
             found = cancelled_with_tree(ctx, job.id, name) or make_explanation(
-                "CANCELLED", summary, "register the job again", f"audit --job {job.id}"
+                "CANCELLED", summary, CANCELLED_REMEDY if job.key else "register the job again", f"audit --job {job.id}"
             )
         case rows.JOB_COMPLETED:
             found = _completed(ctx, job, name)

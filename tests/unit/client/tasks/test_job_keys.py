@@ -97,6 +97,8 @@ async def test_an_edit_during_a_run_gets_the_next_run(app: Worker) -> None:
         newest = await index.using(if_running="replace").asend(6)
         await began.wait()
         assert await outdated.astate() is JobState.CANCELLED
+        explained = str(await asyncio.to_thread(app.client.explain, outdated.job_id))
+        assert "shows no cancel, a newer send" in explained
         assert await index.acancel(key="all") == (newest.job_id,)
 
 
