@@ -78,7 +78,7 @@ type Limit struct {
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
 	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces.
 	// From cluster level 4 on, the tenant "*" is the default: each named tenant without a limit of its own gets this
-	// concurrency, rate and burst for itself.
+	// concurrency, rate, burst and weight for itself.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.
 	Concurrency uint32 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
@@ -94,7 +94,9 @@ type Limit struct {
 	// Output only. The number of current leases that count against the limit; 0 for the default limit.
 	Leased uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
 	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.
-	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
+	// Whether this is the default limit: the tenant "*", put at level 4 or later. Ignored in requests. Since 0.4.0.
+	IsDefault     bool `protobuf:"varint,12,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -183,6 +185,13 @@ func (x *Limit) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *Limit) GetIsDefault() bool {
+	if x != nil {
+		return x.IsDefault
+	}
+	return false
 }
 
 type PutLimitRequest struct {
@@ -520,7 +529,7 @@ var File_raftsched_v1_limit_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xeb\x01\n" +
+	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\x8a\x02\n" +
 	"\x05Limit\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -531,7 +540,9 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\x06weight\x18\x06 \x01(\rR\x06weight\x12\x16\n" +
 	"\x06leased\x18\n" +
 	" \x01(\x04R\x06leased\x12\x18\n" +
-	"\awarning\x18\v \x01(\tR\awarning\"o\n" +
+	"\awarning\x18\v \x01(\tR\awarning\x12\x1d\n" +
+	"\n" +
+	"is_default\x18\f \x01(\bR\tisDefault\"o\n" +
 	"\x0fPutLimitRequest\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\"\n" +
 	"\n" +

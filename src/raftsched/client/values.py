@@ -615,3 +615,5 @@ class Limit:
     leased: int
     # Set if the limit may not do what it seems to, and says what to do.
     warning: str = ""
+    # Whether this is the default limit, which each named tenant without a limit of its own gets for itself.
+    is_default: bool = False

@@ -19,7 +19,7 @@ LIMIT_SCOPE_TENANT: LimitScope
 LIMIT_SCOPE_HANDLER: LimitScope
 
 class Limit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "leased", "warning")
+    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "leased", "warning", "is_default")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class Limit(_message.Message):
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    IS_DEFAULT_FIELD_NUMBER: _ClassVar[int]
     scope: LimitScope
     name: str
     concurrency: int
@@ -36,7 +37,8 @@ class Limit(_message.Message):
     weight: int
     leased: int
     warning: str
-    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
+    is_default: bool
+    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ...) -> None: ...
 
 class PutLimitRequest(_message.Message):
     __slots__ = ("limit", "request_id")

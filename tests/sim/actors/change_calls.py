@@ -76,7 +76,7 @@ class ChangeCalls(BulkCalls):
                 limit.concurrency = rng.randint(3, 8)
             if not limit.concurrency or rng.random() < 0.5:
                 limit.rate_per_s, limit.burst = rng.choice((10, 30)), rng.randint(1, 10)
-            if scope == limit_pb2.LIMIT_SCOPE_TENANT and name != "*":
+            if scope == limit_pb2.LIMIT_SCOPE_TENANT:
                 limit.weight = rng.randint(1, 5)
             method, request = "put_limit", self._with_request_id(limit_pb2.PutLimitRequest(limit=limit))
         response = await self._call(method, request)

@@ -24,7 +24,6 @@ from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.commands.put_limit import check_default
 from raftsched.state.queries.calendars import count_users, get_calendar
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_applied
@@ -265,10 +264,9 @@ def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
         plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
     if stored is None or plan.result.differences:
         plan.change.put_limit.CopyFrom(put)
-        if keys.limit(put.scope, put.name) == DEFAULT_KEY and level_of(ctx.view) >= levels.LEVEL_4:
-            check_default(put)
-            if stored is not None and not LimitRow.unpack(stored).is_default:
-                plan.result.differences.append(differences.difference("applies_to", "the tenant *", "each tenant"))
+        is_default = keys.limit(put.scope, put.name) == DEFAULT_KEY and level_of(ctx.view) >= levels.LEVEL_4
+        if is_default and stored is not None and not LimitRow.unpack(stored).is_default:
+            plan.result.differences.append(differences.difference("applies_to", "the tenant *", "each tenant"))
     return plan.finish(ctx)
 
 

@@ -131,6 +131,7 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
         weight=row.weight if record.scope == _TENANT else 0,
         leased=record.leased,
         warning=record.warning,
+        is_default=row.is_default,
     )
 
 

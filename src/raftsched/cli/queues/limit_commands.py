@@ -128,5 +128,5 @@ def _row(found: Limit) -> tuple[Any, ...]:
         found.rate_per_s or None,
         found.burst or None,
         found.weight or None,
-        None if found.scope == LimitScope.TENANT and not found.weight else found.leased,
+        None if found.is_default else found.leased,
     )

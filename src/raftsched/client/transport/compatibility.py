@@ -42,6 +42,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.cron_words": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.step": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Limit.warning": NewField("0.4.0", is_droppable=True),
+    "raftsched.v1.Limit.is_default": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.JobFilter.recurring": NewField("0.3.0"),
     "raftsched.v1.JobFilter.search_steps": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.ExecutionFilter.search_steps": NewField("0.3.0", is_droppable=True),

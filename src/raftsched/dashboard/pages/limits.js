@@ -26,11 +26,11 @@ export function limitsPage() {
         table(limits, ({ scope, name }) => `${scope} ${name}`, [
           [
             "Limit",
-            ({ scope, name, weight, warning }) =>
+            ({ scope, name, weight, is_default, warning }) =>
               twoLines(scope === "QUEUE" ? queueLink(name) : name, [
                 words(scope ?? ""),
                 weight > 1 && `, weight ${weight}`,
-                isDefault({ scope, weight }) && ", the default for each",
+                is_default && ", the default for each",
                 warning && `. ${warning}`,
               ]),
           ],
@@ -48,15 +48,10 @@ export function limitsPage() {
   ];
 }
 
-/** Of the tenants' limits, only the default has no weight. @param {Partial<Api.Limit>} limit */
-function isDefault({ scope, weight }) {
-  return scope === "TENANT" && !weight;
-}
-
 /** @param {Api.Limit} limit */
 function inUse(limit) {
   const { name, leased, concurrency } = limit;
-  if (isDefault(limit)) return concurrency ? `up to ${count(concurrency)} each` : NOTHING;
+  if (limit.is_default) return concurrency ? `up to ${count(concurrency)} each` : NOTHING;
   if (!concurrency) return count(leased);
   const isFull = leased >= concurrency;
   return [

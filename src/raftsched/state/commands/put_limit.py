@@ -69,21 +69,16 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
 
 
 def _put_default(context: ApplyContext, command: command_pb2.PutLimit, stored: bytes | None) -> LimitStored:
-    check_default(command)
     if stored is not None and not context.limits.default:
         # The row is from an earlier level, and has limited only the tenant with this very name.
         _delete(context, DEFAULT_KEY, stored)
     burst, exempt = limit_rows.burst_of(command.rate, command.burst), context.catalog.intern(keys.TENANT, "")
-    row = limit_rows.LimitRow(command.concurrency, command.rate, burst, weight=0, content=0, at_ms=0, id=exempt)
+    row = limit_rows.LimitRow(
+        command.concurrency, command.rate, burst, command.weight or 1, content=0, at_ms=0, id=exempt, is_default=True
+    )
     if row != context.limits.default:
         context.limits_eased(context.limits.set_default(row))
     return LimitStored(row, 0)
-
-
-def check_default(command: command_pb2.PutLimit) -> None:
-    """Raises InvalidField if the limit cannot be the tenants' default."""
-    if command.weight > 1 or not (command.concurrency or command.rate):
-        raise InvalidField("the default limit has no weight; set only concurrency or a rate", field="limit.weight")
 
 
 def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) -> Done:

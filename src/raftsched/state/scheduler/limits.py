@@ -198,7 +198,8 @@ class Limits:
         return found
 
     def weight(self, tenant: int) -> int:
-        return self.weights.get(tenant, 1)
+        default = self.default
+        return self.weights.get(tenant, default.weight if default and tenant != default.id else 1)
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
@@ -215,7 +216,7 @@ class Limits:
 
     def default_capacity(self, slot: int, now_ms: int) -> int | None:
         """Like `capacity`, by the default limit alone."""
-        if (row := self.default_for(slot)) is None:
+        if (row := self.default_for(slot)) is None or not (row.concurrency or row.rate):
             return None
         free = row.concurrency - self._leased.get(slot, 0) if row.concurrency else _UNLIMITED
         if row.rate and (tokens := self.tenant_buckets.content(slot, rate_of(row.rate, row.burst), now_ms)) < free:
@@ -331,6 +332,7 @@ class Allowance:
         self._now_ms = now_ms
         # The slots that have a row, and the weights of the tenants among them.
         self.limited, self.weights = limits.slots, limits.weights
+        self.weight = limits.weight
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}
         self._capacities: dict[int, int] = {}

@@ -76,7 +76,7 @@ class Turns:
                 served.clear()
             weight, used, asked = 1, 0, rounds if rounds < left else left
             if has_limit := allowance.has_default or tenant in weights:
-                weight, slot = weights.get(tenant, 1), tenant_slot(tenant)
+                weight, slot = allowance.weight(tenant), tenant_slot(tenant)
                 used = self.used if tenant == self.last and self.used < weight else 0
                 asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.left(slot))
             got = self._pop(queue, kind, lane, 1) if asked == 1 else self._serve(turn, asked)

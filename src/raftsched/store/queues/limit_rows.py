@@ -3,9 +3,9 @@
 import struct
 from dataclasses import dataclass
 
-# limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | weight u32
+# limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | is default u16 | weight u16
 #   | content u64 (of the token bucket at at_ms, in millionths of an execution) | at_ms u64 | interned id u32
-LIMIT = struct.Struct(">IQIIQQI")
+LIMIT = struct.Struct(">IQIHHQQI")
 
 # buckets: slot u64 -> time at which it is full u144 | time of the next token if it is empty, or 0, u80
 #   slot with id 0 -> how far the clock of that scope's buckets is ahead u224. See state/scheduler/buckets.py.
@@ -40,15 +40,15 @@ class LimitRow:
     at_ms: int
     # The interned id of the queue, tenant or handler.
     id: int
-
-    @property
-    def is_default(self) -> bool:
-        """Whether this is the tenants' default limit. Its `id` is that of the empty tenant, which it does not limit."""
-        return not self.weight
+    # Whether this is the tenants' default limit (level 4). Its `id` is that of the empty tenant, which is exempt.
+    is_default: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "LimitRow":
-        return cls(*LIMIT.unpack(value))
+        concurrency, rate, burst, is_default, weight, content, at_ms, number = LIMIT.unpack(value)
+        return cls(concurrency, rate, burst, weight, content, at_ms, number, bool(is_default))
 
     def pack(self) -> bytes:
-        return LIMIT.pack(self.concurrency, self.rate, self.burst, self.weight, self.content, self.at_ms, self.id)
+        return LIMIT.pack(
+            self.concurrency, self.rate, self.burst, self.is_default, self.weight, self.content, self.at_ms, self.id
+        )

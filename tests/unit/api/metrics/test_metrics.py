@@ -202,3 +202,15 @@ def test_each_server_sees_a_new_series_rise_from_zero(node: Node, name: str) -> 
     assert [scraped(server) for server in ("early", "fresh", "early", "fresh")] == [[0], [0], [200], [200]]
     node.advance(NEW_MS + 1)
     assert scraped("late") == [200]
+
+
+@pytest.mark.parametrize("node", [4], indirect=True)
+def test_the_default_limit_shows_its_busiest_tenant(node: Node) -> None:
+    for name, concurrency in (("*", 3), ("own", 5)):
+        node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name=name, concurrency=concurrency))
+    assert values(node, "limit_in_use") == {"tenant *": 0, "tenant own": 0}
+    session = node.open_session()
+    for tenant, count in (("a", 1), ("b", 2), ("own", 4), ("", 6)):
+        node.run(session, count, tenant=tenant)
+    assert values(node, "limit_in_use") == {"tenant *": 2, "tenant own": 4}
+    assert values(node, "limit_max") == {"tenant *": 3, "tenant own": 5}

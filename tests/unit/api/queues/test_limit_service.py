@@ -225,6 +225,7 @@ async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: 
     async with running_api(tmp_path, level=levels.LEVEL_3) as api, Client([api.address]) as client:
         old = await client.put_limit(LimitScope.TENANT, "*", concurrency=2)
         assert "put again at level 4" in old.warning
+        assert not old.is_default
         assert old.warning in (await client.health()).summary
         with pytest.raises(NodeTooOld):
             await client.create("h", delay=0, concurrency_key="k", concurrency_rate_per_s=1)
@@ -235,7 +236,7 @@ async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: 
         changed = LimitSpec(LimitScope.TENANT, "*", concurrency=3)
         assert [one.field for one in (await client.ensure_limit(changed)).differences] == ["concurrency", "applies_to"]
         assert not (await client.ensure_limit(changed)).differences
-        assert [one.warning async for one in client.limits()] == [""]
+        assert [(one.warning, one.is_default, one.weight) async for one in client.limits()] == [("", True, 1)]
         assert old.warning not in (await client.health()).summary
 
 

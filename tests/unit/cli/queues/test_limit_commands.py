@@ -1,10 +1,13 @@
 """Limits from the command line, against a real node with a real worker."""
 
+import asyncio
 import json
 from pathlib import Path
 
 import pytest
 
+from raftsched.model import levels
+from tests.unit.api.support import running_api
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
@@ -16,7 +19,7 @@ def test_a_limit_is_put_listed_and_deleted(cli: CommandLine) -> None:
         *("limit", "put", "tenant", "acme", "--concurrency", "3", "--rate", "2.5", "--burst", "9", "--weight", "4")
     )
     expected = {"scope": "TENANT", "name": "acme", "concurrency": 3, "rate_per_s": 2.5, "burst": 9, "weight": 4}
-    assert stored == {**expected, "leased": 0, "warning": ""}
+    assert stored == {**expected, "leased": 0, "warning": "", "is_default": False}
     cli.text("limit", "put", "queue", "slow", "--concurrency", "1")
     listed = cli.document("limit", "list")
     assert stored in listed["limits"]
@@ -72,3 +75,14 @@ def test_a_concurrency_throttled_execution_runs_when_the_other_finishes(cli: Com
     for job in jobs:
         cli.wait_for_state(job, "SUCCEEDED")
     cli.document("limit", "delete", "handler", "shell.run")
+
+
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+async def test_the_list_warns_of_a_star_that_is_not_the_default(tmp_path: Path, level: int) -> None:
+    async with running_api(tmp_path, level=level) as api:
+        cli = CommandLine(api.address)
+        stored = await asyncio.to_thread(cli.document, "limit", "put", "tenant", "*", "--weight", "3")
+        listed = await asyncio.to_thread(cli.run, "limit", "list")
+    is_default = level == levels.LEVEL_4
+    assert (stored["weight"], stored["is_default"], listed.exit_code) == (3, is_default, 0)
+    assert listed.stderr.count("warning: The limit of the tenant *") == (0 if is_default else 1)

@@ -8,7 +8,6 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import InvalidField
 from raftsched.state.commands import lease
 from raftsched.state.results import Done, Reclaimed
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_TENANT as OF_TENANT
@@ -146,8 +145,17 @@ def test_only_another_rate_or_a_delete_frees_the_tenants(node: Node, session: in
     assert node.table("buckets") == []
 
 
-def test_the_default_has_no_weight(node: Node) -> None:
-    node.refused(InvalidField, command_pb2.PutLimit(scope=OF_TENANT, name="*", concurrency=1, weight=2))
+def test_each_tenant_under_the_default_gets_its_weight(node: Node, session: int) -> None:
+    for tenant in ("a", "b", "own", ""):
+        ready(node, 20, tenant=tenant, handler="none")
+    node.do(command_pb2.PutLimit(scope=OF_TENANT, name="*", weight=3))
+    put(node, OF_TENANT, "own", concurrency=100)
+    node.machine.commit()
+    node.reopen()
+    assert counts(node, node.lease(session, 32)) == {"a": 12, "b": 12, "own": 4, "none": 4}
+    delete(node, OF_TENANT, "*")
+    assert counts(node, node.lease(session, 8)) == {"a": 2, "b": 2, "own": 2, "none": 2}
+    node.check()
 
 
 def test_a_limit_from_level_3_is_the_default_only_once_it_is_put_again(tmp_path: Path) -> None:

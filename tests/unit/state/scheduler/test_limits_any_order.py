@@ -103,10 +103,11 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         elif scoped not in self.rates or self.rates[scoped][:2] != (rate, burst):
             self.rates[scoped] = (rate, burst, [])
 
-    @rule(concurrency=st.sampled_from([0, 1, 3]), rate=st.sampled_from([0, 500, 4_000]))
-    def change_the_default(self, concurrency: int, rate: int) -> None:
+    @rule(concurrency=st.sampled_from([0, 1, 3]), rate=st.sampled_from([0, 500, 4_000]), weight=st.integers(0, 2))
+    def change_the_default(self, concurrency: int, rate: int, weight: int) -> None:
         put = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="*", concurrency=concurrency, rate=rate)
-        self.node.do(put if concurrency or rate else command_pb2.DeleteLimit(scope=put.scope, name=put.name))
+        put.weight = weight
+        self.node.do(put if concurrency or rate or weight else command_pb2.DeleteLimit(scope=put.scope, name=put.name))
 
     @rule()
     def reclaim(self) -> None:
