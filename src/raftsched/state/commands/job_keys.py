@@ -6,20 +6,21 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCancelled, JobsCreated
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.creation.new_jobs import InternedSchedule, intern_profiles, write_jobs
 from raftsched.state.rules.due_index import due_entry
-from raftsched.state.rules.executions.revoke import leave_waiting, revoke
+from raftsched.state.rules.executions.revoke import leave_waiting, revoke, revoke_leased
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.job_keys import places, replacing
 from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, occupants_of
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.stopping.cancellation import set_cancelled
-from raftsched.store import id_columns, keys
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.v1 import worker_pb2
 
@@ -71,11 +72,20 @@ def _write_uncontested(
 
 def end_jobs(context: ApplyContext, decision: Decision) -> None:
     """Ends the jobs that have lost their places. Call it last, so that the command's new downstreams are notified."""
+    leased = {
+        one.job: (one.job_row[rows.JOB_LAST_EXECUTION], one.execution_row)
+        for one in decision.ended
+        if one.has_begun and one.execution_row[rows.EXECUTION_STATUS] in (ExecutionState.LEASED, ExecutionState.RUNNING)
+    }
+    revoke_leased(context, [*leased.values()], worker_pb2.CANCEL_REASON_REPLACED)
     for one in decision.ended:
-        if one.is_past_deadline:
-            _skip(context, keys.pack_id(one.job))
+        job_key = keys.pack_id(one.job)
+        if one.job in leased:
+            set_cancelled(context, job_key, job_table.get_all(context.writer, [job_key])[0])
+        elif one.is_past_deadline:
+            _skip(context, job_key)
         else:
-            _cancel(context, keys.pack_id(one.job), worker_pb2.CANCEL_REASON_REPLACED)
+            _cancel(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
 
 
 def _values(jobs: JobColumns, occupants: Sequence[Occupant]) -> JobColumns:

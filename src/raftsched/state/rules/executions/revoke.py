@@ -32,6 +32,20 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     end_as_revoked(context, execution_key, execution_row, ended_ms)
 
 
+def revoke_leased(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]], reason: int) -> None:
+    """Like `revoke` for each (key, row) of a leased or running execution, but rewrites each lease block only once."""
+    if not executions:
+        return
+    execution_keys, before = zip(*sorted(executions), strict=True)
+    lease_blocks.end(context, ExecutionBatch.of_rows(execution_keys, before))
+    for execution_key, row in executions:
+        session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
+        context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(execution_key)], reason))
+    values = [_revoked(row, context.now_ms if row[_STATUS] == ExecutionState.RUNNING else None) for row in before]
+    context.executions.put_many(execution_keys, values)
+    completions.ended(context, ExecutionBatch.of_rows(execution_keys, values), ExecutionState.CANCELLED)
+
+
 def leave_waiting(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Takes an unfinished execution that is not leased out of its ready queue or the due index."""
     if execution_row[_STATUS] == ExecutionState.PENDING:
