@@ -3,6 +3,8 @@
 from bisect import bisect_left, bisect_right, insort
 from itertools import chain
 
+from raftsched.state.scheduler.acyclic import untrack
+
 # A chunk that grows beyond this is split, so that a change never moves more items.
 CHUNK = 2_048
 
@@ -25,6 +27,10 @@ class Ring:
     def __contains__(self, number: int) -> bool:
         return self.size > 0 and self.after(number - 1) == number
 
+    def untrack(self) -> None:
+        """Hides the ring from the garbage collector. The lists in `_chunks` are always hidden."""
+        untrack(self, self._last)
+
     def members(self) -> list[int]:
         return [*chain(*self._chunks), *self._last] if self._chunks else self._last.copy()
 
@@ -46,6 +52,7 @@ class Ring:
         if len(chunk) > CHUNK:
             at, half = bisect_left(self._bounds, number), CHUNK // 2
             front = chunk[:half]
+            untrack(front)
             del chunk[:half]
             self._chunks = (*self._chunks[:at], front, *self._chunks[at:])
             self._bounds = (*self._bounds[:at], front[-1], *self._bounds[at:])

@@ -16,6 +16,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler.acyclic import untrack
 from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Run
 from raftsched.state.scheduler.limits import key_slot
@@ -29,6 +30,8 @@ _CACHED_GROUPS = 1_000
 # Few leases need `Kind.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond this
 # many tenants or lanes that would take too long, and they are updated at each change instead.
 MOST_ON_DEMAND = 2_048
+# Further tenant queues are hidden from the garbage collector, which costs about a microsecond each.
+MOST_TRACKED = 1_024
 
 
 @dataclass(slots=True, eq=False)
@@ -52,7 +55,10 @@ class Kind:
 
 
 class TenantQueue:
-    """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key."""
+    """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key.
+
+    Invariant: no field, and no field of a Kind, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
+    """
 
     __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant")
 
@@ -115,6 +121,7 @@ class TenantQueues:
         self._foreign: dict[HandlerSet, set[Kind]] = {}
         # By id of a lane with a concurrency key: how many tenants have it. Holds no zeros.
         self._sharers: dict[int, int] = {}
+        untrack(self._sharers)
 
     def foreign_kinds(self, handlers: HandlerSet) -> set[Kind]:
         """Returns the kinds that a worker with these handlers cannot run."""
@@ -154,6 +161,9 @@ class TenantQueues:
         for tenant, lane, more in runs:
             if (queue := tenants.get(tenant)) is None:
                 queue = tenants[tenant] = TenantQueue(tenant)
+                if len(tenants) > MOST_TRACKED:
+                    untrack(tenants, queue, queue.lanes)
+                    queue.open_lanes.untrack()
             if (kind := kinds.get(lane >> KEY_BITS)) is None:
                 kind = kinds[lane >> KEY_BITS] = self._new_kind(lane >> KEY_BITS)
                 self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(lane >> KEY_BITS)
