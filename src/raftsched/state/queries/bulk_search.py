@@ -137,18 +137,24 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     """Whether the job has an unfinished execution or pending runs. Also returns the number of executions read.
 
     Like CancelJob, it reads only the newest execution, or up to HISTORY_SEARCH_MAX if older ones may be unfinished.
+    From level 4 on, both assume that a longer history has an unfinished execution.
     """
     job_key = keys.pack_id(job)
     if any(with_prefix(view, view.tables.unfinished, job_key)) or _has_pending_runs(view, job):
         return True, 0
-    overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
+    profile = get_profile(view, job_row[rows.JOB_PROFILE])
+    # With an overlap limit, the table `unfinished` lists all unfinished executions.
+    overlaps = profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not profile.overlap_limit
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None
     links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
-    read = 0
-    for read, (_, execution_row, _) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
+    read, may_have_older = 0, is_searched and level_of(view) >= levels.LEVEL_4
+    for read, (_, execution_row, previous) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
         if execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL:
             return True, read
-    return False, read
+        # Retention removes an execution only if all older ones have finished.
+        if execution_row is None or not previous:
+            may_have_older = False
+    return may_have_older and read > 0, read
 
 
 def find_items(

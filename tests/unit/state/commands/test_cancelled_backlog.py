@@ -8,10 +8,11 @@ from raftsched.model import levels
 from raftsched.model.errors import JobFinished
 from raftsched.model.limits import HOUR_MS
 from raftsched.state.commands import cancelled_backlog
+from raftsched.state.queries import bulk_search
 from raftsched.state.results import JobCancelled
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys, rows
-from raftsched.v1 import job_pb2
+from raftsched.v1 import bulk_pb2, job_pb2
 from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node, cancel_command, minutely
 
 
@@ -111,3 +112,22 @@ def test_a_completed_job_is_cancelled_if_its_waiting_runs_lie_behind_finished_on
             node.tick()
         assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED, SUCCEEDED, SUCCEEDED]
         assert is_over(node)
+
+
+@pytest.mark.parametrize(("runs", "overlap_limit", "waiting"), [(3, 0, 1), (3, 10, 1), (2, 0, 0), (3, 10, 0)])
+def test_a_bulk_cancel_finds_a_completed_job_whose_waiting_run_lies_behind_finished_ones(
+    node: Node, monkeypatch: pytest.MonkeyPatch, runs: int, overlap_limit: int, waiting: int
+) -> None:
+    monkeypatch.setattr(bulk_search, "HISTORY_SEARCH_MAX", unfinished.MAX_EXECUTIONS)
+    (job,) = node.create(
+        every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW, overlap_limit=overlap_limit, max_runs=runs
+    )
+    for _ in range(4):
+        node.fire()
+        node.advance(1_000)
+    token = node.lease(node.open_session(), runs).token
+    assert node.release(token, [1][:waiting]) == node.ack(token, [1, 2, 3][waiting:runs]) == []
+    assert node.job(job).state == rows.JOB_COMPLETED
+    action = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_CANCEL_JOBS, jobs={"namespace": "default"}, newest_id=job)
+    items, _ = bulk_search.find_items(node.machine._context.writer.view(), action, 0, limit=10, max_cost=10_000)
+    assert list(items) == [job] * waiting
