@@ -41,7 +41,8 @@ text_options = option_group(
         type=click_type(parse_condition, "condition"),
         multiple=True,
         metavar="COLUMN=VALUE",
-        help="Keep only rows with this value; COLUMN!=VALUE drops them instead. Repeat for several values or columns.",
+        help="Keep only rows with this value; COLUMN!=VALUE drops them instead. Repeat for several values or columns. "
+        "For iCalendar, COLUMN is a property such as CATEGORIES.",
     ),
     click.option(
         "--every-row",
@@ -72,12 +73,12 @@ def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
         # An empty file usually means that the program which should have written it failed.
         raise ValueError("the file is empty; to make a calendar without days, give a file that holds only a comment")
     if re.search(r"(?:^|\A\s+)BEGIN:V(?:CALENDAR|EVENT)", text, re.IGNORECASE | re.MULTILINE):
-        if options.where:
-            raise ValueError("--where picks rows of a table, but the file is iCalendar; remove the events instead")
         # Imported here, because the library would slow down the start of every command.
         from raftsched.cli.calendars.ics import read_ics
+        from raftsched.cli.calendars.ics_filter import EventFilter
 
-        return read_ics(text, options.zone, datetime.now(UTC).year)
+        wanted = EventFilter(options.where, every_event=options.every_row)
+        return read_ics(text, options.zone, datetime.now(UTC).year, wanted)
     for pattern, name, advice in _OTHER_FORMATS:
         if pattern.match(text):
             raise ValueError(f"the file is {name}, but {_KINDS}; {advice}")

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import icalendar
 
 from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.ics_filter import EventFilter
 from raftsched.cli.calendars.ics_rules import CYCLE_YEARS, Expander
 from raftsched.cli.parsing.text_files import without_undecoded
 from raftsched.model import zones
@@ -39,8 +40,8 @@ _MAX_DEPTH = 10
 _MAX_LINES = 1_000_000
 _TIMES = "DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE|EXRULE|RECURRENCE-ID|TZOFFSETFROM|TZOFFSETTO"
 _OTHERS = "BEGIN|END|UID|SUMMARY|STATUS|TZID|TZNAME|X-WR-TIMEZONE|X-MICROSOFT-CDO-ALLDAYEVENT"
-_NEEDED = re.compile(rf"^(?:({_TIMES})|{_OTHERS})(?![\w-]).*".encode(), re.IGNORECASE | re.MULTILINE)
 _MAX_LINE_BYTES = 500_000
+_ALL_EVENTS = EventFilter()
 
 
 class _Length(NamedTuple):
@@ -53,10 +54,12 @@ class _Length(NamedTuple):
     exact: timedelta = timedelta()
 
 
-def read_ics(text: str, zone: tzinfo | None, this_year: int) -> CalendarContent:
-    """Reads all events that are not cancelled. `zone` applies to times without a zone. Raises ValueError."""
+def read_ics(text: str, zone: tzinfo | None, this_year: int, wanted: EventFilter = _ALL_EVENTS) -> CalendarContent:
+    """Reads the wanted events that are not cancelled. `zone` applies to times without a zone. Raises ValueError."""
     content, expander = CalendarContent(), Expander()
-    for calendar in _calendars(text, expander):
+    # Each event with the default zone of its calendar, and the RECURRENCE-IDs of the events that override it.
+    found: list[tuple[icalendar.Event, tzinfo | None, list[Any]]] = []
+    for calendar in _calendars(text, expander, wanted):
         own_zone = str(calendar.get("X-WR-TIMEZONE", ""))
         default_zone = zone or (zones.zone(own_zone) if own_zone in zones.zone_names() else None)
         events = [part for part in calendar.walk() if isinstance(part, icalendar.Event)]
@@ -65,26 +68,27 @@ def read_ics(text: str, zone: tzinfo | None, this_year: int) -> CalendarContent:
             if "RECURRENCE-ID" in event:
                 replacements[event.uid].append(event["RECURRENCE-ID"])
         for event in events:
-            if str(event.get("STATUS", "")).upper() == "CANCELLED":
-                continue
-            try:
-                _check(event)
-                replaced = [] if "RECURRENCE-ID" in event else [one.dt for one in replacements[event.uid]]
-                expander.spend(len(replaced))
-                for start, length in _occurrences(event, replaced, this_year, expander, content):
-                    _add(event, start, length, default_zone, content)
-            except _LIBRARY_ERRORS as error:
-                raise ValueError(f"event {_title(event)}: {str(error)[:200]}") from None
+            if str(event.get("STATUS", "")).upper() != "CANCELLED":
+                found.append((event, default_zone, [] if "RECURRENCE-ID" in event else replacements[event.uid]))
+    for position in wanted.select([event for event, _, _ in found], content.warnings.append):
+        event, default_zone, replaced = found[position]
+        try:
+            _check(event)
+            expander.spend(len(replaced))
+            for start, length in _occurrences(event, [one.dt for one in replaced], this_year, expander, content):
+                _add(event, start, length, default_zone, content)
+        except _LIBRARY_ERRORS as error:
+            raise ValueError(f"event {_title(event)}: {str(error)[:200]}") from None
     if not content.days and not content.windows:
         raise ValueError("the iCalendar file has no event that covers a day or a span of time")
     return content
 
 
-def _needed_lines(text: str) -> list[str]:
+def _needed_lines(text: str, wanted: EventFilter) -> list[str]:
     """Prepares a file for the icalendar library: returns its unfolded lines, without the irrelevant ones.
 
-    Only the properties that identify events or determine their times are kept. `text` must come from `decode_text` and
-    have Unix line ends. Raises ValueError if the file is truncated or too large.
+    Only the properties that identify or select events, or determine their times, are kept. `text` must come from
+    `decode_text` and have Unix line ends. Raises ValueError if the file is truncated or too large.
     """
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the iCalendar file has more than {_MAX_LINES:,} lines, the limit; export fewer years")
@@ -96,7 +100,7 @@ def _needed_lines(text: str) -> list[str]:
         raise ValueError("the iCalendar file does not end with END:VCALENDAR; it may have been cut off")
     lines = []
     components = values = depth = 0
-    for line in _relevant_lines(unfolded):
+    for line in _relevant_lines(unfolded, wanted):
         lines.append(line)
         begins, ends = line[:5].upper() == "BEGIN", line[:3].upper() == "END"
         components += begins
@@ -112,11 +116,16 @@ def _needed_lines(text: str) -> list[str]:
     return lines
 
 
-def _relevant_lines(unfolded: bytes) -> Iterator[str]:
-    for found in _NEEDED.finditer(unfolded):
+def _relevant_lines(unfolded: bytes, wanted: EventFilter) -> Iterator[str]:
+    needed = rf"^(?:({_TIMES})|{_OTHERS}|({'|'.join(map(re.escape, wanted.properties))}))(?![\w-]).*"
+    for found in re.finditer(needed.encode(), unfolded, re.IGNORECASE | re.MULTILINE):
         if found.end() - found.start() > _MAX_LINE_BYTES:
             raise ValueError(f"the iCalendar file has a line of more than {_MAX_LINE_BYTES:,} bytes, the limit")
         line = without_undecoded(found[0].decode(errors="surrogateescape")).rstrip()
+        if copy := wanted.copy_of(line):
+            yield copy
+        if found[2]:
+            continue
         name, colon, value = line.rpartition(":")
         if found[1] and colon:
             # Time values contain no spaces, but an editor may have left some before a folded line break.
@@ -126,8 +135,8 @@ def _relevant_lines(unfolded: bytes) -> Iterator[str]:
             yield f"{_WRITTEN_DURATION}:{value}"
 
 
-def _calendars(text: str, expander: Expander) -> list[icalendar.Component]:
-    lines = _needed_lines(text)
+def _calendars(text: str, expander: Expander, wanted: EventFilter) -> list[icalendar.Component]:
+    lines = _needed_lines(text, wanted)
     try:
         _check_zone_rules(lines, expander)
         return list(icalendar.Calendar.from_ical("\r\n".join(lines).encode(), multiple=True))

@@ -151,7 +151,7 @@ def find_ambiguities(table: Table, spans: dict[int, tuple[date, date]], *, has_e
             found.append(
                 Ambiguity(f"{description}, so perhaps only some rows are closed days: {advice}", is_fatal=True)
             )
-        elif table.delimited and _may_be_category(column, has_name_column):
+        elif _has_scattered_values(column) or (table.delimited and _may_be_category(column, has_name_column)):
             found.append(
                 Ambiguity(f"{description}, and every row counts as closed; choose with {where}", is_fatal=False)
             )
@@ -284,11 +284,24 @@ def _may_be_category(column: _Column, has_name_column: bool) -> bool:
     """
     if column.has_few_values and (_CATEGORY_TITLE.search(column.title) or not column.title):
         return True
+    if _CATEGORY_TITLE.search(column.title) and not _OTHER_FLAG_TITLE.search(column.title):
+        return True
     if "" in column.days or _OTHER_FLAG_TITLE.search(column.title):
         return False
     if has_name_column:
         return len(column.days) <= min(_SOME_VALUES, column.rows / 2)
     return column.has_few_values and not column.is_text and not _recurs_yearly(column)
+
+
+def _has_scattered_values(column: _Column) -> bool:
+    """Whether the values repeat, and at least a quarter of them at different times of one year.
+
+    Categories such as "sick" do that, however many there are. Among holiday names only a few do, such as "bridge day".
+    """
+    filled = [days for value, days in column.days.items() if value]
+    if len(filled) < 2 or len(filled) * 1.5 > sum(map(len, filled)) or _OTHER_FLAG_TITLE.search(column.title):
+        return False
+    return sum(not _is_one_season(days) for days in filled) * 4 >= len(filled)
 
 
 def _count_runs(days: Iterable[date]) -> int:

@@ -16,6 +16,13 @@ DELIMITERS = "\t;,|"
 # contain a date in an unsupported format, so it must not be skipped.
 NUMBER_BUT_YEAR = re.compile(r"(?<![\da-zA-Z])(?!(?:19|20)\d\d(?!\d))\d")
 START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
+END_TITLE = re.compile(r"\b(?:(?:dt)?ends?|ende|to|until|last(?! (?:mod|upd|cha))|bis|fin)(?:date|datum)?\b")
+DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|日")
+# The cells of a date that is split over columns. Group 1 is the cell without a suffix, as in "25th" or "25.0".
+YEAR_CELL, MONTH_CELL, DAY_CELL = (
+    re.compile(rf"({value})(?:\.0*|st|nd|rd|th|[年月日년월일])?", re.IGNORECASE | re.ASCII)
+    for value in (r"(?:19|2[01])\d\d", rf"\d\d?|{MONTH}", r"\d\d?")
+)
 
 _MAX_COLUMNS = 200
 _MAX_CELLS = 4_000_000
@@ -23,7 +30,6 @@ _MAX_TITLE_LINES = 1_000
 _COMPARED_ROWS = 5
 _SHOWN_VALUES = 8
 _PART_OF_DATE = re.compile(rf"^\d|\d[-./]\d|\b{MONTH}\.? ?\d|\d {MONTH}")
-_DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|日")
 
 
 @dataclass(frozen=True)
@@ -65,11 +71,11 @@ class Table:
         known = f"one of {listed(self.names)}, or " if any(self.names) else ""
         raise ValueError(f"the file has no column {label[:60]!r}; give {known}a number from 1 to {len(titles)}")
 
-    def where(self, conditions: Sequence[Condition]) -> "Table":
+    def where(self, conditions: Sequence[Condition], row_term: str = "row", column_term: str = "column") -> "Table":
         """Returns the table with only the rows that meet the conditions. Raises ValueError if none does.
 
         Several values for one column are alternatives. Conditions on different columns, and negated ones, must all
-        hold.
+        hold. The two terms are for error messages.
         """
         kept = set(self.rows)
         wanted: dict[int, set[int]] = {}
@@ -78,7 +84,7 @@ class Table:
             matching = {number for number, row in self.rows.items() if _matches(_folded(row[at]), value)}
             if not matching and value:
                 raise ValueError(
-                    f"no row has {condition.value[:60]!r} in the column {self.label(at)!r}, "
+                    f"no {row_term} has {condition.value[:60]!r} in the {column_term} {self.label(at)!r}, "
                     f"which holds {listed(self.cells(at))}; correct --where"
                 )
             if condition.negated:
@@ -87,7 +93,7 @@ class Table:
                 wanted.setdefault(at, set()).update(matching)
         kept = kept.intersection(*wanted.values())
         if conditions and not kept:
-            raise ValueError("no row meets all conditions of --where")
+            raise ValueError(f"no {row_term} meets all conditions of --where")
         return replace(self, rows={number: row for number, row in self.rows.items() if number in kept})
 
 
@@ -135,6 +141,12 @@ def begins_with_date(text: str) -> bool:
     return DATE_PATTERN.match(text.lstrip(" \"'-*•|,;=")) is not None
 
 
+def has_date_parts(cells: Sequence[str]) -> bool:
+    """Whether a row has cells that may be a year, a month and a day."""
+    is_possible = any(map(YEAR_CELL.fullmatch, cells)) and any(map(DAY_CELL.fullmatch, cells))
+    return is_possible and sum(MONTH_CELL.fullmatch(cell) is not None for cell in cells) > 1
+
+
 def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str] | None:
     """Returns the line index and the delimiter of the header, or None if the file has no header.
 
@@ -147,16 +159,17 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
         if is_blank(line) or (_is_comment(line) and not line.startswith(f"#{delimiter}")):
             continue
         titles = [title_of(cell) for cell in line.split(delimiter, _MAX_COLUMNS)]
-        if DATE_PATTERN.search(normalize_text(line)) or NUMBER_BUT_YEAR.match(line):
+        is_split = has_date_parts(titles)
+        if is_split or DATE_PATTERN.search(normalize_text(line)) or NUMBER_BUT_YEAR.match(line):
             if not header and above and _fits(lines[above[0]], lines[index : index + _COMPARED_ROWS], above[1]):
                 return above
-            if header or any(map(begins_with_date, titles)):
+            if header or is_split or any(map(begins_with_date, titles)):
                 break
             continue
         has_titles = sum(map(bool, titles)) > 1 and not any(map(_PART_OF_DATE.search, titles))
         above = (index, delimiter) if has_titles else None
         if (date_column and title_of(date_column) in titles) or (
-            has_titles and any(_DATE_TITLE.search(title) or START_TITLE.search(title) for title in titles)
+            has_titles and any(DATE_TITLE.search(title) or START_TITLE.search(title) for title in titles)
         ):
             # Of two lines that look like the header, the later one wins only if its delimiter differs: the earlier one
             # was then a heading above the table. With the same delimiter, the later line is a second header row, such
@@ -171,7 +184,7 @@ def _fits(header: str, lines: Sequence[str], delimiter: str) -> bool:
     width = len(_split(header, delimiter))
     dates = sum(bool(DATE_PATTERN.match(cell) or unsupported_date_hint(cell)) for cell in rows[0][:_MAX_COLUMNS])
     # Rows may omit empty trailing cells. A row of three or more dates and nothing else is a list of days, not a table.
-    return max(map(len, rows)) == width and dates > 0 and not dates == width > 2
+    return max(map(len, rows)) == width and (dates > 0 or has_date_parts(rows[0])) and not dates == width > 2
 
 
 def _is_comment(line: str) -> bool:

@@ -13,9 +13,11 @@ from dataclasses import dataclass, replace
 from datetime import date, tzinfo
 
 from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.split_dates import with_whole_dates
 from raftsched.cli.calendars.status_columns import find_ambiguities, is_region
 from raftsched.cli.calendars.table import (
     DELIMITERS,
+    END_TITLE,
     NUMBER_BUT_YEAR,
     START_TITLE,
     Condition,
@@ -60,8 +62,8 @@ _LEFTOVER = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
+_MONTH_COLUMN = re.compile(rf"(?:^|[{DELIMITERS}]) ?{MONTH}[{DELIMITERS}]", re.IGNORECASE)
 _ZONE_ABBREVIATION = re.compile(r"\0 ?\(?[A-Z]{1,3}[TZ]\b")
-_END_TITLE = re.compile(r"\b(?:(?:dt)?ends?|ende|to|until|last(?! (?:mod|upd|cha))|bis|fin)(?:date|datum)?\b")
 
 
 @dataclass(frozen=True)
@@ -81,6 +83,10 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
     content = CalendarContent()
     lines = _lines(text)
     whole = _table(lines, options, content)
+    # Without a header, whole lines are parsed and tabs count as spaces, so "25<tab>Dec<tab>2030" needs no joining.
+    first_line = _without_comment(lines[next(iter(whole.rows), 1) - 1])
+    if not options.date_column and (any(whole.names) or not DATE_PATTERN.search(first_line)):
+        whole = with_whole_dates(whole, options.date_order, content.warnings.append)
     table = whole.where(options.where)
     entries, has_ends = _entries(table, lines, options, content)
     if not options.date_order and (order := order_of(set(entries.values()))):
@@ -159,7 +165,8 @@ def _list_lines(lines: Sequence[str], content: CalendarContent) -> Iterator[tupl
     in_titles = True
     for number, text in entries:
         in_titles = in_titles and not NUMBER_BUT_YEAR.search(text) and not is_relative(text)
-        if in_titles:
+        # "n/a,Jan,2030" is a row that lacks its day, not a heading.
+        if in_titles and (dates_come_first or not _MONTH_COLUMN.search(lines[number - 1])):
             content.warnings.append(f"line {number} has no date and is skipped: {text[:60]}")
         elif dates_come_first and not begins_with_date(text):
             # A line such as "Exported on 2030-01-05" must not become a holiday.
@@ -215,7 +222,7 @@ def _starts_and_ends(table: Table, dated: list[int], options: TextOptions) -> tu
     ends = [
         at
         for at, title in enumerate(titles)
-        if _END_TITLE.search(title) and any(re.search(r"\d", cell) and not is_time(cell) for cell in table.cells(at))
+        if END_TITLE.search(title) and any(re.search(r"\d", cell) and not is_time(cell) for cell in table.cells(at))
     ]
     if options.end_column:
         ends = [table.column(options.end_column)]

@@ -50,6 +50,8 @@ DATE_PATTERN = re.compile(
 )
 _TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
 _OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
+_NEXT_CELL = r'"?[,;|] ?"?'
+_MONTH_AND_DAY = rf"(?:\d\d?[-./]\d\d?\.?|{_DAY}[-,;| ]+[^\W\d]{{3,12}}|[^\W\d]{{3,12}}\.?[-,;| ]+{_DAY})"
 # Patterns for common date formats that are not supported, each with an explanation for the user.
 _UNSUPPORTED_FORMATS = (
     (
@@ -63,6 +65,11 @@ _UNSUPPORTED_FORMATS = (
     (
         r"(?<![\d./-])(?:\d{4}(?:[,;| ]+\d\d?){2}|(?:\d\d?[,;| ]+){2}\d{4})(?![\d./-])",
         "year, month and day stand apart, but the date must be in one column",
+    ),
+    (
+        rf"(?<![\w./-])(?:\d{{4}}{_NEXT_CELL}{_MONTH_AND_DAY}|{_MONTH_AND_DAY}{_NEXT_CELL}\d{{4}}"
+        rf"|(?:\d{{4}}[-/]\d\d?|{MONTH} \d{{4}}|\d\d?{_NEXT_CELL}(?:\d\d?|{MONTH})){_NEXT_CELL}\d\d?)(?![\w./-])",
+        "the date is split over several columns, and must be in one, with a four-digit year",
     ),
     (
         r"(?:^\W?|[,;] ?)[3-7]\d{4}(?:\.0+)?(?!\d)",

@@ -164,8 +164,7 @@ def test_two_columns_of_dates_need_a_choice(header: str) -> None:
     [
         ("Data;Feriado\n21/04/31;Tiradentes", "line 2.*two digits and needs four"),
         ("1-May-31 May Day", "two digits and needs four"),
-        ("2031,5,1\n2031,10,10", "line 1.*must be in one column"),
-        ("year;month;day\n2031;5;1", "line 2.*must be in one column"),
+        ("2031 5 1\n2031 10 10", "line 1.*must be in one column"),
         ("日期,名稱\n120/10/10,國慶日", "another era"),
         ("date,name\n47969,May Day", "spreadsheet"),
         ("3. Oktober 2031", "English name"),
@@ -210,3 +209,20 @@ def test_a_status_column_in_a_very_short_table_is_detected(text: str) -> None:
 def test_a_column_that_groups_the_rows_gets_at_least_a_warning(text: str) -> None:
     (warning,) = read(text).warnings
     assert "every row counts as closed; choose with --where" in warning
+
+
+@pytest.mark.parametrize(("header", "delimiter"), [("date,type", ","), ("dato,fravær", ";"), ("", "\t"), ("", " ")])
+@pytest.mark.parametrize("kinds", ["feast/ill/leave/course", "feast/ill//leave", "feast/aa/bb/cc/dd/ee/ff/gg"])
+def test_any_number_of_kinds_gets_a_warning(header: str, delimiter: str, kinds: str) -> None:
+    days = tuple(map(str, YEAR[::11][: 3 * len(kinds.split("/"))]))
+    text = table(header, days, "/".join([kinds] * 3), delimiter)
+    (warning,) = read(text).warnings
+    assert "every row counts as closed; choose with --where" in warning
+    chosen = read(text, "2=feast")
+    assert (len(chosen.days), chosen.warnings) == (3, [])
+
+
+def test_holiday_names_that_recur_each_year_are_not_kinds() -> None:
+    names = {"01-01": "New Year", "05-01": "May Day", "05-02": "Bridge", "10-03": "Unity", "10-04": "Bridge"}
+    names |= {"12-25": "Christmas", "12-26": "Christmas"}
+    assert not read("".join(f"{year}-{day},{names[day]}\n" for year in (2031, 2032, 2033) for day in names)).warnings
