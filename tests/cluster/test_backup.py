@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
+from raftsched.node import removal_note
+from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
@@ -81,7 +82,9 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
     file = tmp_path / "last.backup"
     nodes = list(cluster.addresses.values())
     command("cluster", "backup", "--timeout", "1s", file, nodes=nodes, exit_code=5)
-    made = command("cluster", "backup", "--without-quorum", "--json", file, nodes=nodes).document
+    printed = command("cluster", "backup", "--without-quorum", "--json", file, nodes=nodes).output
+    document, _ = printed.split("warning: no majority")
+    made = json.loads(document)
     assert (made["node"], made["jobs"]) == (survivor, len(jobs))
     assert (made["stored_jobs"], made["access_mode"]) == (len(jobs), "OPEN")
 
@@ -118,14 +121,23 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
 @pytest.mark.soak
 def test_a_removed_node_makes_no_backup(cluster: Cluster, tmp_path: Path) -> None:
     nodes = list(cluster.addresses.values())
+    # The node is down, so its log never gets the entry of its removal.
+    cluster.nodes[3].kill()
     command("cluster", "remove", 3, nodes=nodes)
-    until(lambda: cluster.node(3).status().health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER, "node 3 knows its removal")
+    cluster.nodes[3].start()
+    until((note := cluster.data_dir(3) / removal_note.NAME).exists, "node 3 knows its removal")
     for number in (1, 2):
         cluster.nodes[number].kill()
     backup = ("cluster", "backup", "--without-quorum", tmp_path / "last.backup")
     for named in (nodes, [cluster.addresses[3]]):
         assert "since its removal" in " ".join(command(*backup, nodes=named, exit_code=5).output.split())
+    cluster.nodes[3].kill()
+    cluster.nodes[3].start()
+    until(cluster.node(3).status, "node 3 responds")
+    assert note.name in command(*backup, nodes=nodes, exit_code=5).output
     assert not (tmp_path / "last.backup").exists()
+    note.unlink()
+    assert "may even have been removed" in command(*backup, nodes=nodes).output
     cluster.exclude(3)
     for number in (1, 2):
         cluster.nodes[number].start()

@@ -31,6 +31,7 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
 from raftsched.node.open_files import raise_open_files_limit
+from raftsched.node.removal_note import RemovalNote
 from raftsched.node.status_warnings import warnings_of
 from raftsched.raft.peer_connection import split_address
 from raftsched.raft.tcp_peers import TcpPeers
@@ -161,9 +162,11 @@ class Node:
         await delivery_loop.run()
 
     async def _publish_health(self, server: ApiServer) -> None:
+        removal_note = RemovalNote(self._config.data_dir)
         while True:
             self._health_changed.clear()
             await server.set_serving(self._core.health == cluster_pb2.NODE_HEALTH_SERVING)
+            await removal_note.follow(self._core.health)
             # Also poll, because a hung core thread cannot report that its health has changed.
             with suppress(TimeoutError):
                 async with asyncio.timeout(HEALTH_POLL_INTERVAL_S):

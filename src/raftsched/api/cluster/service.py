@@ -33,6 +33,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
 from raftsched.model.errors import BackupNotRead, NodeNotReady, NotAMember, RaftschedError
 from raftsched.model.zones import database_version
+from raftsched.node import removal_note
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
@@ -200,6 +201,12 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 raise NotAMember(
                     f"Node {known.node_id} is no longer a member, and lacks all changes since its removal."
                     " Take the backup from a member."
+                )
+            if await asyncio.to_thread((self._core.store.path.parent / removal_note.NAME).exists):
+                raise NotAMember(
+                    f"Node {known.node_id} was no member when it last reached the cluster, and lacks all changes since"
+                    " its removal. Take the backup from a member. If no other data is left, delete"
+                    f" {removal_note.NAME} in this node's data directory, and repeat."
                 )
         else:
             # The backup must include every write that any node confirmed before this call.

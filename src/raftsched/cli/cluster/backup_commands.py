@@ -24,6 +24,7 @@ from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_directory import locked
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.values import HomePath, WholeNumber
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_facts, print_json
@@ -64,7 +65,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     whether the backup is complete.
 
     With --without-quorum, the most up-to-date running node makes the backup. Changes committed just before the majority
-    was lost may be missing. A node that has lost its own data, or was removed, refuses.
+    was lost may be missing. A node that has lost its own data, or knows that it was removed, refuses.
 
     \b
     Examples:
@@ -92,6 +93,11 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
             raise Failure(str(error)) from error
         except RaftschedError as error:
             raise Failure(f"the backup arrived incomplete or corrupt: {error.message}", reason=error.reason) from error
+    if without_quorum:
+        warn(
+            f"no majority has confirmed that this backup is current. If node {header.node} was down or cut off, it "
+            "lacks all changes since then, and may even have been removed; check the time of the backup's last change"
+        )
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):
         print_response(
             connection,

@@ -75,6 +75,7 @@ def backup(file: Path, asked: list[Node], *arguments: str) -> str:
     result = CliRunner().invoke(main, ["cluster", "backup", "--json", str(file), *arguments], env=known)
     assert result.exit_code == 0, result.output
     assert file.exists()
+    assert ("may even have been removed" in result.stderr) == ("--without-quorum" in arguments)
     return str(json.loads(result.stdout)["from"])
 
 
