@@ -85,7 +85,9 @@ async def test_access_control_from_enabling_it_to_recovering_a_lost_admin_token(
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await job_pb2_grpc.JobServiceStub(channel).CreateJob(create, metadata=metadata, timeout=2 * DEADLINE_S)
         assert from_rpc(caught.value).reason in ("NO_QUORUM", "OUTCOME_UNKNOWN")
-        await run_json_command(nodes[2:], f"cluster backup --without-quorum {tmp_path / 'last.backup'}")
+        await asyncio.to_thread(
+            command, "cluster", "backup", "--without-quorum", tmp_path / "last.backup", nodes=nodes[2:]
+        )
         cluster.links.heal_all()
         with pytest.raises(Unauthenticated):
             await late.who_am_i(linearizable=True)

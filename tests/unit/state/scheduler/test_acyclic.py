@@ -10,7 +10,7 @@ class Entry(bytearray):
 
 
 def backlog(tenants: int) -> TenantQueues:
-    queues = TenantQueues(lambda _: Kind("h", "default", 1, 1, None), set(), {}, {})
+    queues = TenantQueues(1, lambda _: Kind("h", "default", 1, 1, None), set(), {}, {})
     queues.add((tenant, tenant, bytes(ENTRY_BYTES)) for tenant in range(tenants))
     return queues
 
