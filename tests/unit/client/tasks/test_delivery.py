@@ -14,7 +14,6 @@ from raftsched.client import (
     NameTaken,
     NoQuorum,
     OutcomeUnknown,
-    Outgoing,
     Unavailable,
     Worker,
     tracing,
@@ -24,13 +23,10 @@ from raftsched.client.spans import Spans
 from raftsched.client.tasks.delivery import deliver_together
 from raftsched.client.transport import breaker, sockets
 from tests.unit.client.scripted_jobs import JobsNode, create_error, last, refusal
+from tests.unit.client.tasks.collected import Collected
 from tests.waiting import DEADLINE_S
 
 Code = grpc.StatusCode
-
-
-class Collected(list[Outgoing]):
-    send = list.append
 
 
 @pytest.fixture(autouse=True)

@@ -13,7 +13,7 @@ from raftsched.client.tasks.delivery import deliver_together
 from raftsched.testing import LocalCluster
 from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_cluster import serving
-from tests.unit.client.tasks.test_delivery import Collected
+from tests.unit.client.tasks.collected import Collected
 from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.cluster
