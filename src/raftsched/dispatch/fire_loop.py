@@ -31,6 +31,9 @@ CLOCK_BEHIND_WAIT_S = 0.01
 # The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease.
 # Retries with jitter come due one by one, and each would otherwise cost a command.
 BACKLOG_WAIT_S = 0.05
+# Without a backlog, each such retry would cost a Lease and an Ack as well. So after a Fire of retries alone, rows that
+# are due before the next multiple of this period wait for it. It divides a second, so it delays no cron tick.
+RETRY_PERIOD_MS = 25
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 
@@ -128,6 +131,11 @@ class FireLoop:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
         elif not result.more and self._all_workers_have_a_backlog():
             self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
+        elif not result.more and result.only_retries and (due_ms := self._due_ms()) is not None:
+            end_ms = (self._machine.now_ms // RETRY_PERIOD_MS + 1) * RETRY_PERIOD_MS
+            if due_ms < end_ms:
+                wait_ms = end_ms - max(self._clock.wall_ms(), self._machine.now_ms)
+                self._not_before_s = self._clock.monotonic() + wait_ms / 1000
 
     def _all_workers_have_a_backlog(self) -> bool:
         served = self._served_queues()

@@ -82,6 +82,22 @@ def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
     assert len(submitted.commands) == 2
 
 
+@pytest.mark.parametrize(
+    ("only_retries", "more", "next_ms", "wait_s"),
+    [(True, False, 11, 0.015), (False, False, 11, 0.001), (True, True, 11, 0.001), (True, False, 25, 0.001)],
+    ids=["retries", "jobs", "more are due", "a lone retry"],
+)
+def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float) -> None:
+    views = Views(due_ms=0, now_ms=1_000_010)
+    loop, submitted, _ = make(views, "default")
+    loop.step()
+    views.due_ms = 1_000_000 + next_ms
+    submitted.resolve(Fired(count=1, more=more, only_retries=only_retries))
+    views.due_ms = 1_000_011
+    views.applied_index += 1
+    assert loop.step() == pytest.approx(wait_s)
+
+
 def test_a_lost_fire_does_not_stop_the_loop() -> None:
     loop, submitted, clock = make(Views(due_ms=0), "default")
     loop.step()

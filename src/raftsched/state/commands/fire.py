@@ -61,7 +61,8 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
             due_ms = context.due.next_due_ms(shards)
             more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
-    return Fired(count, more, is_light=count >= LIGHT_FROM and written <= LIGHT_ROWS * count)
+    is_light = count >= LIGHT_FROM and written <= LIGHT_ROWS * count
+    return Fired(count, more, is_light=is_light, only_retries=not len(taken.jobs))
 
 
 def checked_shards(command: command_pb2.Fire) -> list[int]:
