@@ -59,12 +59,21 @@ class JobKeys(Trees):
         return jobs
 
     def has_places_for(self, dead_letters: Sequence[Execution]) -> bool:
-        """Whether each of these replays would find the waiting place of its key free."""
-        specs = [one.job.spec for one in dead_letters if one.job.spec.key]
-        return len({*map(key_of, specs)}) == len(specs) and not any(self.places(spec)[1] for spec in specs)
+        """Whether each of these replays would find its key's waiting place free, or an older job's replay in it."""
+        taken = {}
+        for job in (one.job for one in dead_letters if one.job.spec.key):
+            waiting = taken.get(key_of(job.spec)) or self.places(job.spec)[1]
+            if waiting and (waiting.id > job.id or waiting.spec.queue != job.spec.queue):
+                return False
+            taken[key_of(job.spec)] = job
+        return True
 
     def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
-        return self.has_places_for([execution]) and super().replay(execution, keep_progress=keep_progress)
+        if execution.refuses_replay or not self.has_places_for([execution]):
+            return False
+        if outdated := self.places(execution.job.spec)[1]:
+            self._revoke(outdated)
+        return super().replay(execution, keep_progress=keep_progress)
 
     def _is_too_late(self, job: Job) -> bool:
         deadline_ms = job.unfinished[0].deadline_ms if job.has_fired else self._deadline_ms(job, job.next_ms)

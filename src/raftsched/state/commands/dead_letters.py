@@ -9,6 +9,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.job_keys import cancel_now
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules import expiry
@@ -22,7 +23,7 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families, trees
 from raftsched.store.jobs import job_table, key_rows
-from raftsched.v1 import event_pb2, execution_pb2
+from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
 _MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
 
@@ -39,7 +40,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     )
     for position, execution_key in enumerate(asked):
         _check(context, position, execution_key, found, job_rows)
-    _check_job_keys(context, asked, found)
+    outdated = _outdated_replays(context, asked, found)
     replays: dict[bytes, int] = {}
     for execution_key in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[execution_key])
@@ -49,6 +50,8 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
         if command.keep_progress and context.level >= levels.LEVEL_4:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
+    for job_key in outdated:
+        cancel_now(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
     return Replayed([replays[execution_key] for execution_key in asked])
 
 
@@ -117,21 +120,32 @@ def _check(
         )
 
 
-def _check_job_keys(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> None:
-    """Raises IllegalTransition unless each new replay of a job with a key finds the key's waiting place free."""
+def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:
+    """Returns the jobs that lose their keys' waiting places to the new replays. Raises IllegalTransition.
+
+    Only the replay of an older job gives way, and only within a queue, since the caller may have no right to another.
+    """
     taken: dict[bytes, bytes] = {}
-    for position, execution_key in enumerate(asked):
-        execution_row = found[execution_key]
-        digest = key_rows.of_job(context.writer, execution_row[rows.EXECUTION_JOB]).digest
-        if not digest or any(execution_row[rows.EXECUTION_REPLAYED_AS]):
+    outdated = []
+    for execution_key in dict.fromkeys(asked):
+        job_key = found[execution_key][rows.EXECUTION_JOB]
+        digest = key_rows.of_job(context.writer, job_key).digest
+        if not digest or any(found[execution_key][rows.EXECUTION_REPLAYED_AS]):
             continue
-        field, execution = f"execution_ids[{position}]", str(keys.unpack_id(execution_key))
-        if waiting := places.waiting_job(context, digest):
-            problem = f"job {waiting} has the same job key and waits to run; cancel it, or discard this dead letter"
-            raise IllegalTransition(problem, field=field, execution=execution)
-        if taken.setdefault(digest, execution_key) != execution_key:
-            problem = "another dead letter of this request has the same job key; replay only one of them"
-            raise IllegalTransition(problem, field=field, execution=execution)
+        if waiting := taken.get(digest) or places.waiting_job(context, digest):
+            both = job_table.get_all(context.writer, sorted([waiting, job_key]))
+            queues = {context.catalog.profile(job_row[rows.JOB_PROFILE]).source.queue for job_row in both}
+            # The jobs of a key first run in order of id, so an older job that waits is a replay.
+            if waiting > job_key or len(queues) > 1:
+                raise IllegalTransition(
+                    f"job {keys.unpack_id(waiting)} has the same job key and is next to run; "
+                    "cancel it, or discard this dead letter",
+                    field=f"execution_ids[{asked.index(execution_key)}]",
+                    execution=str(keys.unpack_id(execution_key)),
+                )
+            outdated.append(waiting)
+        taken[digest] = job_key
+    return outdated
 
 
 def _start_replay(

@@ -85,7 +85,7 @@ def end_jobs(context: ApplyContext, decision: Decision) -> None:
         elif one.is_past_deadline:
             _skip(context, job_key)
         else:
-            _cancel(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
+            cancel_now(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
 
 
 def _values(jobs: JobColumns, occupants: Sequence[Occupant]) -> JobColumns:
@@ -104,7 +104,7 @@ def _skip(context: ApplyContext, job_key: bytes) -> None:
         fire_singly.fire_job(context, job_key)
 
 
-def _cancel(context: ApplyContext, job_key: bytes, reason: int) -> None:
+def cancel_now(context: ApplyContext, job_key: bytes, reason: int) -> None:
     execution_key, execution_row = places.newest_execution(context, job_key)
     if execution_row:
         revoke(context, execution_key, execution_row, reason)
@@ -127,7 +127,7 @@ def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJ
         one.require_queues(frozenset(command.queues))
     job_ids = [one.job for one in occupants]
     for job in reversed(job_ids):
-        _cancel(context, keys.pack_id(job), worker_pb2.CANCEL_REASON_REQUESTED)
+        cancel_now(context, keys.pack_id(job), worker_pb2.CANCEL_REASON_REQUESTED)
     if command.request_id:
         # In this table, only the rows of the index by time have an empty value.
         idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]))

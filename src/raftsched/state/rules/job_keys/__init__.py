@@ -16,6 +16,7 @@ Each send is decided by its own settings, in the command's order (decision.py). 
     otherwise                                           a new job
 
 A replay cannot take new values, because it inherits the children and the progress that the old ones produced.
+While it waits, the replay of a newer job also cancels it (commands/dead_letters.py).
 
 Invariants:
 

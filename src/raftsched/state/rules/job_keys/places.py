@@ -73,19 +73,20 @@ def newest_execution(context: ApplyContext, job_key: bytes) -> tuple[bytes, byte
     return execution_key, (execution_key != keys.NO_EXECUTION and context.executions.get(execution_key)) or b""
 
 
-def waiting_job(context: ApplyContext, digest: bytes) -> int:
-    """Returns the job in the key's waiting place, or 0."""
+def waiting_job(context: ApplyContext, digest: bytes) -> bytes:
+    """Returns the job in the key's waiting place; empty if there is none."""
     jobs = context.writer.get(context.tables.job_keys, digest)
     if jobs is None or has_begun(newest_execution(context, last := jobs[-keys.ID_BYTES :])[1]):
-        return 0
-    return keys.unpack_id(last)
+        return b""
+    return last
 
 
 def on_replayed(context: ApplyContext, job_key: bytes) -> None:
-    """Puts the job into the waiting place of its key, if it has a key. That place must be free."""
+    """Puts the job into the waiting place of its key, if it has a key. The caller must end a job that was there."""
     writer, table = context.writer, context.tables.job_keys
     for digest in key_rows.digests_of(writer, [job_key]):
-        writer.put(table, digest, (writer.get(table, digest) or b"") + job_key)
+        begun = (writer.get(table, digest) or b"").removesuffix(waiting_job(context, digest))
+        writer.put(table, digest, begun + job_key)
         admit_one(context, job_key)
 
 

@@ -262,13 +262,42 @@ def test_a_replay_takes_a_free_waiting_place(node: Node) -> None:
 
 def test_a_replay_never_replaces_newer_arguments(node: Node) -> None:
     one, other = dead_letter(node), dead_letter(node)
-    node.refused(errors.IllegalTransition, command_pb2.ReplayDeadLetters(executions=one.executions + other.executions))
+    node.refused(errors.IllegalTransition, command_pb2.ReplayDeadLetters(executions=other.executions + one.executions))
     send(node, b"new")
     node.refused(errors.IllegalTransition, one)
     asked = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS).SerializeToString()
     bulk = node.want(BulkActionCreated, command_pb2.CreateBulkAction(action=asked, key="r", fingerprint=bytes(16)))
     node.do(command_pb2.BulkStep(action=bulk.action, items=[1, 2]))
     assert (drain(node), len(node.table("dead_letters"))) == ([b"new"], 2)
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+@pytest.mark.parametrize("is_bulk", [False, True])
+def test_of_several_replays_the_newest_runs(node: Node, is_bulk: bool, is_behind: bool) -> None:
+    for payload in (b"1", b"2", b"3"):
+        block = begin(node, payload=payload)
+        node.fail(block.token, block.executions, permanent=True)
+    running = begin(node) if is_behind else None
+    if is_bulk:
+        asked = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS).SerializeToString()
+        node.want(BulkActionCreated, command_pb2.CreateBulkAction(action=asked, key="r", fingerprint=bytes(16)))
+        node.do(command_pb2.BulkStep(action=1, items=[1, 2, 3]))
+    else:
+        node.want(Replayed, command_pb2.ReplayDeadLetters(executions=b"".join(map(keys.pack_id, (1, 2, 3, 1)))))
+    if running:
+        assert not drain(node)
+        node.ack(running.token, running.executions)
+    assert drain(node) == [b"3"]
+    assert not node.table("dead_letters") + node.table("job_keys")
+
+
+def test_a_replay_cancels_no_replay_in_another_queue(node: Node) -> None:
+    older = dead_letter(node)
+    send(node, queue="other")
+    block = take(node, queue="other")
+    node.fail(block.token, block.executions, permanent=True)
+    node.want(Replayed, older)
+    node.refused(errors.IllegalTransition, command_pb2.ReplayDeadLetters(executions=keys.pack_id(2)))
 
 
 def test_a_send_cancels_a_waiting_replay_instead_of_inheriting_its_progress(node: Node) -> None:
