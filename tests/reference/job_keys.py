@@ -63,7 +63,7 @@ class JobKeys(Trees):
         taken = {}
         for job in (one.job for one in dead_letters if one.job.spec.key):
             waiting = taken.get(key_of(job.spec)) or self.places(job.spec)[1]
-            if waiting and (waiting.id > job.id or waiting.spec.queue != job.spec.queue):
+            if waiting and waiting.id > job.id:
                 return False
             taken[key_of(job.spec)] = job
         return True

@@ -121,10 +121,7 @@ def _check(
 
 
 def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:
-    """Returns the jobs that lose their keys' waiting places to the new replays. Raises IllegalTransition.
-
-    Only the replay of an older job gives way, and only within a queue, since the caller may have no right to another.
-    """
+    """Returns the jobs that lose their keys' waiting places to the new replays. Raises IllegalTransition."""
     taken: dict[bytes, bytes] = {}
     outdated = []
     for execution_key in dict.fromkeys(asked):
@@ -133,10 +130,8 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
         if not digest or any(found[execution_key][rows.EXECUTION_REPLAYED_AS]):
             continue
         if waiting := taken.get(digest) or places.waiting_job(context, digest):
-            both = job_table.get_all(context.writer, sorted([waiting, job_key]))
-            queues = {context.catalog.profile(job_row[rows.JOB_PROFILE]).source.queue for job_row in both}
             # The jobs of a key first run in order of id, so an older job that waits is a replay.
-            if waiting > job_key or len(queues) > 1:
+            if waiting > job_key:
                 raise IllegalTransition(
                     f"job {keys.unpack_id(waiting)} has the same job key and is next to run; "
                     "cancel it, or discard this dead letter",

@@ -291,15 +291,6 @@ def test_of_several_replays_the_newest_runs(node: Node, is_bulk: bool, is_behind
     assert not node.table("dead_letters") + node.table("job_keys")
 
 
-def test_a_replay_cancels_no_replay_in_another_queue(node: Node) -> None:
-    older = dead_letter(node)
-    send(node, queue="other")
-    block = take(node, queue="other")
-    node.fail(block.token, block.executions, permanent=True)
-    node.want(Replayed, older)
-    node.refused(errors.IllegalTransition, command_pb2.ReplayDeadLetters(executions=keys.pack_id(2)))
-
-
 def test_a_send_cancels_a_waiting_replay_instead_of_inheriting_its_progress(node: Node) -> None:
     node.want(Replayed, dead_letter(node))
     assert send(node, b"new") == 2
