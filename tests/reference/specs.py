@@ -74,7 +74,7 @@ class Specs:
     def keyed(self) -> JobSpec:
         rng, spec = self._rng, self.root(recurs=False)
         bounded = {"if_waiting": "replace", "max_delay": spec.delay + timedelta(seconds=rng.choice((1, 45)))}
-        if_waiting = rng.choice(({}, {}, bounded, {"if_waiting": "keep"}))
+        if_waiting = rng.choice(({}, {}, bounded | {"start_deadline": None}, {"if_waiting": "keep"}))
         if_running = rng.choice(({}, {}, *({"if_running": choice} for choice in ("queue", "skip", "replace"))))
         return replace(spec, key=rng.choice(_JOB_KEYS), **if_waiting, **if_running)
 

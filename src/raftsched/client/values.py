@@ -59,7 +59,7 @@ class ExecutionState(StrEnum):
     FAILED = "FAILED"  # The last attempt failed, and the execution is waiting for its retry.
     DEAD_LETTER = "DEAD_LETTER"
     CANCELLED = "CANCELLED"
-    SNOOZED = "SNOOZED"  # The handler postponed the execution, without using an attempt.
+    SNOOZED = "SNOOZED"  # The handler or the job key postponed the execution, without using an attempt.
 
 
 class AttemptOutcome(StrEnum):

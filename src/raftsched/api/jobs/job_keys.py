@@ -47,6 +47,9 @@ def checked_policy(job: job_pb2.Job) -> bytes:
 def _max_delay_ms(job: job_pb2.Job) -> int:
     if job.if_waiting == job_pb2.IF_WAITING_KEEP:
         raise InvalidField("does not apply with if_waiting KEEP, which moves no job; leave it unset", field="max_delay")
+    if job.start_deadline.ToNanoseconds():
+        problem = "excludes start_deadline, which could then have passed before the last send; leave one of them unset"
+        raise InvalidField(problem, field="max_delay")
     max_ms = validate.duration_ms(job.max_delay, "max_delay", low_ms=0, high_ms=limits.MAX_DELAY_MAX_MS)
     if max_ms < (delay_ms := delays.delay_ms(job, "delay")):
         raise InvalidField(f"must be at least the delay of {validate.span_text(delay_ms)}", field="max_delay")

@@ -8,7 +8,7 @@ from google.rpc.code_pb2 import Code
 
 from raftsched.api.calls import level_wait
 from raftsched.api.children.commands import ParentSettings, page_of
-from raftsched.client import AccessMode, Client, IdempotencyConflict, PermissionDenied, Role
+from raftsched.client import AccessMode, Client, IdempotencyConflict, JobSpec, PermissionDenied, RaftschedError, Role
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.job_keys import decision
@@ -69,6 +69,12 @@ async def test_a_request_id_covers_the_key_and_its_settings(sdk: Client) -> None
     for other in others:
         with pytest.raises(IdempotencyConflict):
             await sdk.create("h", request_id="r", **{"key": "k"} | other)
+
+
+@pytest.mark.parametrize("count", [1, 200])
+async def test_max_delay_excludes_a_start_deadline(sdk: Client, count: int) -> None:
+    with pytest.raises(RaftschedError, match="max_delay: excludes start_deadline"):
+        await sdk.create_many([JobSpec("h", key="k", max_delay=10, start_deadline=60)] * count)
 
 
 async def test_rest_merges_updates_and_cancels_and_refuses_odd_combinations(api: Api) -> None:
