@@ -156,5 +156,7 @@ SETTINGS = (
             "Maximum of leases per second for --concurrency-key, on average (0: no limit).",
             level=levels.LEVEL_4),
     Setting("dependencies.rule", "dependency_rule"),
+    # The key itself is stored with the job, so that jobs with different keys share a profile.
+    Setting("key", "has_key", level=levels.LEVEL_4),
 )
 # fmt: on

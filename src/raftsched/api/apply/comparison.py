@@ -32,7 +32,9 @@ from raftsched.state.queries.search.executions import chain
 from raftsched.store import rows
 from raftsched.v1 import apply_pb2, job_pb2
 
-_MASK = sorted({one.name.partition(".")[0] for one in SETTINGS} - {"namespace", "dependencies"} | {"payload", "labels"})
+_MASK = sorted(
+    {one.name.partition(".")[0] for one in SETTINGS} - {"namespace", "dependencies", "key"} | {"payload", "labels"}
+)
 
 
 def recurs(job: job_pb2.Job) -> bool:

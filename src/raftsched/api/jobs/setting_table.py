@@ -61,8 +61,6 @@ def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             if profile.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED:
                 levels.require(levels.LEVEL_4, level, field="dependencies.rule")
-            if profile.has_key:
-                levels.require(levels.LEVEL_4, level, field="key")
             for setting in SETTINGS:
                 if getattr(profile, setting.stored):
                     levels.require(setting.level, level, field=setting.name)

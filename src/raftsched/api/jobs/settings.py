@@ -29,7 +29,7 @@ DEFAULT_TIME_ZONE = "UTC"
 
 # The fields of Job that the template covers. Of a job's dependencies, only the rule is in the profile, so jobs with
 # different upstreams can share one.
-_SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies", "tenant", "concurrency_key"}
+_SHARED = {one.name.partition(".")[0] for one in SETTINGS} - {"dependencies", "tenant", "concurrency_key", "key"}
 _NAME_OF = {field: field.name for field in job_pb2.Job.DESCRIPTOR.fields if field.name in _SHARED}
 _TENANT, _KEY = command_pb2.Profile.TENANT_FIELD_NUMBER, command_pb2.Profile.CONCURRENCY_KEY_FIELD_NUMBER
 # Greater than any protobuf field number.
