@@ -79,7 +79,8 @@ def occupants_of(context: ApplyContext, digests: Iterable[bytes]) -> dict[bytes,
 
 def _stored(context: ApplyContext, job_key: bytes, job_row: bytes, execution_row: bytes) -> Occupant:
     key, profile = key_rows.of_job(context.writer, job_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
-    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    # A clock rewind does not repair a job that is ready, so its create time may lie in the future.
+    created_ms = min(context.now_ms, rows.number_at(job_row, rows.JOB_CREATED_MS))
     one = Occupant(keys.unpack_id(job_key), key.digest, key.text, created_ms, key.sent_ms, key.sends)
     one.job_row, one.execution_row, one.queues = job_row, execution_row, (profile.source.queue,)
     if execution_row:

@@ -26,7 +26,9 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
     for at, (job_key, one) in enumerate(zip(job_keys, replaced, strict=True)):
         payload, due_ms, profile = values.payloads[at], values.due_ms[at], keys.pack_small_id(profile_ids[at])
         head = one.job_row[: rows.JOB.size]
-        head = rows.changed_job(head, scheduled_for_ms=due_ms, payload_bytes=len(payload), profile=profile)
+        head = rows.changed_job(
+            head, scheduled_for_ms=due_ms, created_ms=one.created_ms, payload_bytes=len(payload), profile=profile
+        )
         job_table.put(writer, job_key, job_row := head + values.labels[at])
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
         delay = keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(due_ms) if at in values.delayed else b""

@@ -518,3 +518,16 @@ def test_a_batch_cancels_the_jobs_of_several_leases(node: Node) -> None:
     assert ended == [(second.token, 3), (first.token, 1), (first.token, 2)]
     assert [record(node, job).row.state == rows.JOB_CANCELLED for job in (1, 2, 3, 4)] == [True, True, True, False]
     assert len(take(node).executions) == 3
+
+
+def test_max_delay_bounds_a_job_that_became_ready_while_the_clock_was_ahead(node: Node) -> None:
+    node.advance(DAY_MS)
+    send(node)
+    node.fire()
+    node.rewind(DAY_MS)
+    while node.machine.rewind.phase:
+        node.tick()
+    for _ in range(3):
+        send(node, b"new", 500, max_delay_ms=1_200)
+        node.advance(400)
+    assert drain(node) == [b"new"]
