@@ -91,6 +91,21 @@ def create_with_hashed_schedules(bench: Bench) -> int:
     return _largest_batch(bench, lambda n: {"cron": {"expression": "H H * * *"}, **_labelled(n)})
 
 
+def _send_to_used_keys(bench: Bench, *, is_leased: bool) -> int:
+    count, replace = limits.BATCH_MAX_KEYS, job_pb2.IF_RUNNING_REPLACE
+    jobs = [{"handler": "bench", "queue": QUEUE, "key": f"k{n}", "if_running": replace} for n in range(count)]
+    request = job_pb2.BatchCreateJobsRequest(jobs=[{**job, "delay": {}} for job in jobs])
+    bench.do(convert_request(request, bench.now_ms, no_calendar, level=bench.machine.level).create_jobs)
+    bench.fire_until_idle()
+    if is_leased:
+        bench.lease(bench.open_session(), count)
+    return _largest_batch(bench, lambda n: {**jobs[n % count], "delay": {"seconds": 5}})
+
+
+CASES["job_keys_replace_ready_jobs"] = partial(_send_to_used_keys, is_leased=False)
+CASES["job_keys_cancel_leased_jobs"] = partial(_send_to_used_keys, is_leased=True)
+
+
 def workflow(bench: Bench, upstreams: Sequence[Sequence[int]]) -> int:
     """Creates a workflow in which step `i` depends on the steps `upstreams[i]`.
 

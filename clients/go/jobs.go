@@ -39,7 +39,7 @@ type JobSpec struct {
 
 // CreateMany registers up to 10,000 jobs in one call, all or none, and returns their ids in the same order. A
 // [RequestID] in the options of any job applies to the whole call. A create that is merged by its [JobKey] gets the id
-// of the job that does its work.
+// of the job that does its work. One call takes up to 2,000 different job keys.
 func (c *Client) CreateMany(ctx context.Context, jobs ...JobSpec) ([]uint64, error) {
 	if len(jobs) == 0 {
 		return nil, nil

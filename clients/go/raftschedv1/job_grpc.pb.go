@@ -47,7 +47,7 @@ const (
 type JobServiceClient interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(ctx context.Context, in *CreateJobRequest, opts ...grpc.CallOption) (*CreateJobResponse, error)
-	// Registers up to 10,000 jobs, all or none.
+	// Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.
 	BatchCreateJobs(ctx context.Context, in *BatchCreateJobsRequest, opts ...grpc.CallOption) (*BatchCreateJobsResponse, error)
 	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
 	// and is deduplicated as if it had been sent alone.
@@ -238,7 +238,7 @@ func (c *jobServiceClient) PreviewSchedule(ctx context.Context, in *PreviewSched
 type JobServiceServer interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(context.Context, *CreateJobRequest) (*CreateJobResponse, error)
-	// Registers up to 10,000 jobs, all or none.
+	// Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.
 	BatchCreateJobs(context.Context, *BatchCreateJobsRequest) (*BatchCreateJobsResponse, error)
 	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
 	// and is deduplicated as if it had been sent alone.

@@ -31,6 +31,8 @@ PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
+# The most different job keys in a batch. Each may replace or cancel a stored job, which costs far more than a create.
+BATCH_MAX_KEYS = 2_000
 # A batch with more distinct settings has its profiles interned beforehand, this many in each log entry.
 INTERNED_AT_ONCE = 1_000
 # The most independent creates in one BulkCreateJobs call. It is below BATCH_MAX_JOBS, because each is a separate

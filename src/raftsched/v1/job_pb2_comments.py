@@ -2,7 +2,7 @@
 COMMENTS = {
     'raftsched.v1.JobService': 'A job says what to run and when. Every node accepts every call.\n\nErrors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input, google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.',
     'raftsched.v1.JobService.CreateJob': "Registers one job. Durable on a quorum's disks when this returns.",
-    'raftsched.v1.JobService.BatchCreateJobs': 'Registers up to 10,000 jobs, all or none.',
+    'raftsched.v1.JobService.BatchCreateJobs': 'Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.',
     'raftsched.v1.JobService.BulkCreateJobs': 'Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails and is deduplicated as if it had been sent alone.',
     'raftsched.v1.JobService.GetJob': 'Returns a job, by id or by name.',
     'raftsched.v1.JobService.ListJobs': 'Lists the jobs that match a filter. A page may be short; see SearchProgress.',

@@ -127,7 +127,7 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def BatchCreateJobs(self, request, context):
-        """Registers up to 10,000 jobs, all or none.
+        """Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

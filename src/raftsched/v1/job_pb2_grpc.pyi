@@ -41,7 +41,7 @@ class JobServiceStub:
     CreateJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.CreateJobRequest, _job_pb2.CreateJobResponse]
     """Registers one job. Durable on a quorum's disks when this returns."""
     BatchCreateJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.BatchCreateJobsRequest, _job_pb2.BatchCreateJobsResponse]
-    """Registers up to 10,000 jobs, all or none."""
+    """Registers up to 10,000 jobs with up to 2,000 different job keys, all or none."""
     BulkCreateJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]
     """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
     and is deduplicated as if it had been sent alone.
@@ -86,7 +86,7 @@ class JobServiceAsyncStub(JobServiceStub):
     CreateJob: _aio.UnaryUnaryMultiCallable[_job_pb2.CreateJobRequest, _job_pb2.CreateJobResponse]  # type: ignore[assignment]
     """Registers one job. Durable on a quorum's disks when this returns."""
     BatchCreateJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.BatchCreateJobsRequest, _job_pb2.BatchCreateJobsResponse]  # type: ignore[assignment]
-    """Registers up to 10,000 jobs, all or none."""
+    """Registers up to 10,000 jobs with up to 2,000 different job keys, all or none."""
     BulkCreateJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]  # type: ignore[assignment]
     """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
     and is deduplicated as if it had been sent alone.
@@ -140,7 +140,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.BatchCreateJobsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.BatchCreateJobsResponse, _abc.Awaitable[_job_pb2.BatchCreateJobsResponse]]:
-        """Registers up to 10,000 jobs, all or none."""
+        """Registers up to 10,000 jobs with up to 2,000 different job keys, all or none."""
 
     @_abc_1.abstractmethod
     def BulkCreateJobs(

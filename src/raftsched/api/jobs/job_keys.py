@@ -72,6 +72,18 @@ def set_keys(create: command_pb2.CreateJobs, keys: Sequence[str], policies: Sequ
         create.job_keys.positions.extend(map(positions.__getitem__, policies))
 
 
+def batch_cost(create: command_pb2.CreateJobs, jobs: Sequence[job_pb2.Job]) -> int:
+    """Estimates the cost of applying a batch, in plain creates. Raises InvalidField if it has too many keys."""
+    count, most = len(create.job_keys.keys), limits.BATCH_MAX_KEYS
+    if count > most and len(create.profiles) == 1:
+        count = len(set(create.job_keys.keys[:]))
+    elif count > most:
+        count = len({(job.namespace, job.handler, job.key) for job in jobs if job.key})
+    if count > most:
+        raise InvalidField(f"At most {most:,} different job keys at once.", field="jobs", limit=str(most))
+    return max(len(jobs), count * limits.BATCH_MAX_JOBS // most)
+
+
 def cancel_command(request: job_pb2.CancelJobsByKeyRequest, request_id: str) -> command_pb2.Command:
     """Validates the request, and returns its command. Raises InvalidField."""
     cancel = command_pb2.CancelJobsByKey(

@@ -25,7 +25,7 @@ from raftsched.api.jobs.convert import job_difference
 from raftsched.api.jobs.create_batcher import CreateBatcher, create_each, read_created
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command, is_plain
 from raftsched.api.jobs.equivalent_retries import describes_jobs
-from raftsched.api.jobs.job_keys import cancel_command
+from raftsched.api.jobs.job_keys import batch_cost, cancel_command
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import counts_message, job_message
@@ -193,7 +193,8 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
         await self._prepare_keys([command], jobs, context)
         if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
-            result, found_then = await self._gate.submit(command, context, ops=len(jobs)), None
+            ops = batch_cost(command.create_jobs, jobs)
+            result, found_then = await self._gate.submit(command, context, ops=ops), None
         else:
             result, found_then = await self._batcher.submit(command, context)
         if isinstance(result, KeyConflict):

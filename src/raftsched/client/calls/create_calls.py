@@ -116,9 +116,9 @@ class CreateCalls(ClientPart):
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Registers many jobs, and returns their ids in the same order.
 
-        The jobs are sent in batches of up to 10,000, and each batch is atomic. The next batch is read from `specs`
-        while the cluster stores the previous one. A spec that is merged by its `key` gets the id of the job that does
-        its work.
+        The jobs are sent in batches of up to 10,000, with up to 2,000 different keys, and each batch is atomic. The
+        next batch is read from `specs` while the cluster stores the previous one. A spec that is merged by its `key`
+        gets the id of the job that does its work.
 
         If a batch is rejected, the index in the error's `field` refers to the whole of `specs`, and its `created_ids`
         holds the jobs of the earlier batches. Repeat the call with the same specs and `request_id` to register only the

@@ -16,8 +16,9 @@ from raftsched.client.messages.fields import assign
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
-# The maximum number of jobs in one BatchCreateJobs; see job.proto.
+# The maximum number of jobs, and of different job keys, in one BatchCreateJobs; see job.proto.
 BATCH_JOBS = 10_000
+BATCH_KEYS = 2_000
 # This stays below gRPC's default message limit of 4 MiB, so that any node accepts the request.
 BATCH_BYTES = 3 * 1024 * 1024
 # The allowance for each job's protobuf tag and length prefix.
@@ -44,6 +45,7 @@ class Batcher:
         self._jobs = self.batch.jobs
         self._size_bytes = 0
         self._specs = 0
+        self._keys: set[Hashable] = set()
         self._settings = _PartCache(partial(_set_common_settings, namespace=namespace))
         self._schedules = _PartCache(partial(set_schedule, is_needed=True))
 
@@ -57,14 +59,19 @@ class Batcher:
             raise
         self._specs += 1
         job_bytes = job.ByteSize() + _FRAME_BYTES
+        if key := spec.key and (spec.namespace, spec.handler, spec.key):
+            self._keys.add(key)
         if not self._size_bytes or (
-            len(self._jobs) <= self._max_jobs and self._size_bytes + job_bytes <= self._max_bytes
+            len(self._jobs) <= self._max_jobs
+            and self._size_bytes + job_bytes <= self._max_bytes
+            and len(self._keys) <= BATCH_KEYS
         ):
             self._size_bytes += job_bytes
             return None
         full, self.batch = self.batch, job_pb2.BatchCreateJobsRequest(jobs=[job])
         del full.jobs[-1]
         self._jobs, self._size_bytes = self.batch.jobs, job_bytes
+        self._keys = {key} if key else set()
         return full
 
     def _fill(self, job: job_pb2.Job, spec: JobSpec) -> None:

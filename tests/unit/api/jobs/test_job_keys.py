@@ -9,7 +9,8 @@ from google.rpc.code_pb2 import Code
 from raftsched.api.calls import level_wait
 from raftsched.api.children.commands import ParentSettings, page_of
 from raftsched.client import AccessMode, Client, IdempotencyConflict, JobSpec, PermissionDenied, RaftschedError, Role
-from raftsched.model import levels
+from raftsched.client.messages import batches
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.job_keys import decision
 from raftsched.v1 import job_pb2
@@ -139,6 +140,17 @@ async def test_merged_sends_and_cancels_are_audited_once(api: Api, sdk: Client) 
     changes = [{one["field"]: one["after"] for one in record["changes"]} for record in everything]
     assert changes == [{"handler": "h", "key": "k"}, {"merged_into": "1"}, {"merged_into": "1"}, {}]
     assert of_job == [everything[0], everything[-1]]
+
+
+async def test_a_batch_has_a_limited_number_of_different_keys(sdk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert batches.BATCH_KEYS == limits.BATCH_MAX_KEYS
+    monkeypatch.setattr(limits, "BATCH_MAX_KEYS", 2)
+    by_text, by_handler = [JobSpec("h", key=key) for key in "abacde"], [JobSpec(name, key="a") for name in "fgh"]
+    for specs in (by_text, by_handler):
+        with pytest.raises(RaftschedError, match="2 different job keys"):
+            await sdk.create_many(specs)
+    monkeypatch.setattr(batches, "BATCH_KEYS", 2)
+    assert await sdk.create_many([JobSpec("h"), *by_text, *by_handler]) == [1, 2, 3, 2, 4, 5, 6, 7, 8, 2]
 
 
 async def test_a_send_cannot_start_a_downstream_job_outside_the_grant(tmp_path: Path) -> None:
