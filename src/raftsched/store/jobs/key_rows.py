@@ -1,6 +1,6 @@
 """The stored form of job keys. state/rules/job_keys/ has their rules.
 
-    job_keys: digest of (namespace, handler, key), 16 bytes -> its one or two unfinished jobs u64, in running order
+    job_keys: digest of (namespace, handler, key), 19 bytes -> its one or two unfinished jobs u64, in running order
     extras, EXTRA_KEY: that digest | sends u64 | sent_ms u64 | the key utf-8
 
 The first row is deleted when its last job ends. The second is deleted with its job.
@@ -15,7 +15,8 @@ from typing import NamedTuple
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reader, Reads
 
-DIGEST_BYTES = 16
+_HASH_BYTES, _TAIL_BYTES = 16, 3
+DIGEST_BYTES = _HASH_BYTES + _TAIL_BYTES
 _HEAD = struct.Struct(f">{DIGEST_BYTES}sQQ")
 
 
@@ -35,7 +36,12 @@ def scope(namespace: str, handler: str) -> bytes:
 
 
 def digest(of_scope: bytes, text: str) -> bytes:
-    return blake2b(of_scope + text.encode(), digest_size=DIGEST_BYTES).digest()
+    """Hashes all but the key's last bytes, and appends those. The padding of a short key is no valid UTF-8.
+
+    So keys that end in consecutive numbers share pages. With a plain hash, a commit would write one page for each key.
+    """
+    key = text.encode().ljust(_TAIL_BYTES, b"\xff")
+    return blake2b(of_scope + key[:-_TAIL_BYTES], digest_size=_HASH_BYTES).digest() + key[-_TAIL_BYTES:]
 
 
 def pack(key_digest: bytes, sends: int, sent_ms: int, text: str) -> bytes:
