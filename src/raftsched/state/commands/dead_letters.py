@@ -51,7 +51,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         if command.keep_progress and context.level >= levels.LEVEL_4:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for job_key in outdated:
-        cancel_now(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
+        cancel_now(context, [job_key], worker_pb2.CANCEL_REASON_REPLACED)
     return Replayed([replays[execution_key] for execution_key in asked])
 
 

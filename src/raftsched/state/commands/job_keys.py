@@ -6,18 +6,18 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCancelled, JobsCreated
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.creation.new_jobs import InternedSchedule, intern_profiles, write_jobs
 from raftsched.state.rules.due_index import due_entry
-from raftsched.state.rules.executions.revoke import leave_waiting, revoke, revoke_leased
+from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_waiting, revoke_all
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.job_keys import places, replacing
 from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, occupants_of
 from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.stopping.cancellation import set_cancelled
 from raftsched.store import id_columns, keys, rows
@@ -72,43 +72,36 @@ def _write_uncontested(
 
 def end_jobs(context: ApplyContext, decision: Decision) -> None:
     """Ends the jobs that have lost their places. Call it last, so that the command's new downstreams are notified."""
-    leased = {
-        one.job: (one.job_row[rows.JOB_LAST_EXECUTION], one.execution_row)
-        for one in decision.ended
-        if one.has_begun and one.execution_row[rows.EXECUTION_STATUS] in (ExecutionState.LEASED, ExecutionState.RUNNING)
-    }
-    revoke_leased(context, [*leased.values()], worker_pb2.CANCEL_REASON_REPLACED)
-    for one in decision.ended:
-        job_key = keys.pack_id(one.job)
-        if one.job in leased:
-            set_cancelled(context, job_key, job_table.get_all(context.writer, [job_key])[0])
-        elif one.is_past_deadline:
-            _skip(context, job_key)
-        else:
-            cancel_now(context, job_key, worker_pb2.CANCEL_REASON_REPLACED)
+    if late := [keys.pack_id(one.job) for one in decision.ended if one.is_past_deadline]:
+        _skip(context, late)
+    if replaced := [keys.pack_id(one.job) for one in decision.ended if not one.is_past_deadline]:
+        cancel_now(context, replaced, worker_pb2.CANCEL_REASON_REPLACED)
 
 
 def _values(jobs: JobColumns, occupants: Sequence[Occupant]) -> JobColumns:
     return replace(jobs.some([one.send for one in occupants]), due_ms=[one.due_ms for one in occupants])
 
 
-def _skip(context: ApplyContext, job_key: bytes) -> None:
-    """Ends a job that is past its start deadline, as its timer or its firing would."""
-    execution_key, execution_row = places.newest_execution(context, job_key)
-    if execution_row:
-        leave_waiting(context, execution_key, execution_row)
-        start_deadline.skip(context, execution_key, execution_row)
-    else:
-        resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
-        due_entry.remove(context, job_key, job_table.get_all(context.writer, [job_key])[0])
-        fire_singly.fire_job(context, job_key)
+def _skip(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+    """Ends jobs that are past their start deadlines, as their timers or their firing would."""
+    for job_key, job_row in job_table.get_many(context.writer, job_keys):
+        time_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+        if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
+        if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
+            due_entry.remove(context, job_key, job_row)
+            spawn(context, job_key, rows.changed_job(job_row, state=rows.JOB_FIRED), time_ms, fire_singly.OF_SCHEDULE)
+        start_deadline.record(context, job_key, job_row, time_ms, fire_singly.OF_SCHEDULE)
+    executions = places.executions_of(context, job_keys)
+    for execution in executions:
+        leave_waiting(context, *execution)
+    end_all_as_revoked(context, executions, are_skipped=True)
 
 
-def cancel_now(context: ApplyContext, job_key: bytes, reason: int) -> None:
-    execution_key, execution_row = places.newest_execution(context, job_key)
-    if execution_row:
-        revoke(context, execution_key, execution_row, reason)
-    set_cancelled(context, job_key, job_table.get_all(context.writer, [job_key])[0])
+def cancel_now(context: ApplyContext, job_keys: Sequence[bytes], reason: int) -> None:
+    revoke_all(context, places.executions_of(context, job_keys), reason)
+    for job_key, job_row in job_table.get_many(context.writer, job_keys):
+        set_cancelled(context, job_key, job_row)
 
 
 def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJobsByKey) -> JobsCancelled:
@@ -126,8 +119,7 @@ def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJ
     for one in occupants:
         one.require_queues(frozenset(command.queues))
     job_ids = [one.job for one in occupants]
-    for job in reversed(job_ids):
-        cancel_now(context, keys.pack_id(job), worker_pb2.CANCEL_REASON_REQUESTED)
+    cancel_now(context, [*map(keys.pack_id, job_ids)], worker_pb2.CANCEL_REASON_REQUESTED)
     if command.request_id:
         # In this table, only the rows of the index by time have an empty value.
         idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]))

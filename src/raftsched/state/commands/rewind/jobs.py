@@ -86,7 +86,7 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
 
 def _repair_deferred(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Repairs a job whose execution is deferred by its job key, like a one-off that has not fired."""
-    execution_key, execution_row = places.newest_execution(context, job_key)
+    execution_row = context.executions.get(execution_key := job_row[rows.JOB_LAST_EXECUTION])
     if not execution_row or not places.is_deferred(execution_row):
         return
     moved = execution_row

@@ -32,18 +32,23 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     end_as_revoked(context, execution_key, execution_row, ended_ms)
 
 
-def revoke_leased(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]], reason: int) -> None:
-    """Like `revoke` for each (key, row) of a leased or running execution, but rewrites each lease block only once."""
-    if not executions:
-        return
-    execution_keys, before = zip(*sorted(executions), strict=True)
-    lease_blocks.end(context, ExecutionBatch.of_rows(execution_keys, before))
-    for execution_key, row in executions:
-        session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
-        context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(execution_key)], reason))
-    values = [_revoked(row, context.now_ms if row[_STATUS] == ExecutionState.RUNNING else None) for row in before]
-    context.executions.put_many(execution_keys, values)
-    completions.ended(context, ExecutionBatch.of_rows(execution_keys, values), ExecutionState.CANCELLED)
+def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]], reason: int) -> None:
+    """Like `revoke` for each (key, row), but changes each lease block and notifies the listeners only once."""
+    leases: dict[bytes, list[bytes]] = {}
+    stopped = []
+    for execution_key, execution_row in sorted(executions):
+        status = execution_row[_STATUS]
+        if status == ExecutionState.PENDING or status in RETRY:
+            leave_waiting(context, execution_key, execution_row)
+        else:
+            leases.setdefault(execution_row[rows.EXECUTION_LEASE], []).append(execution_key)
+        ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
+        stopped.append((execution_key, rows.changed_execution(execution_row, ended_ms=ended_ms)))
+    for lease, leased in leases.items():
+        lease_blocks.remove(context, lease, b"".join(leased))
+        session, token = keys.unpack_pair(lease)
+        context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason))
+    end_all_as_revoked(context, stopped)
 
 
 def leave_waiting(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
@@ -79,12 +84,16 @@ def end_as_revoked(
     completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED, is_skipped=is_skipped)
 
 
-def end_all_as_revoked(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:
+def end_all_as_revoked(
+    context: ApplyContext, executions: Sequence[tuple[bytes, bytes]], *, are_skipped: bool = False
+) -> None:
     """Like `end_as_revoked` for each (key, row), but notifies the listeners only once."""
     if executions:
         execution_keys, values = zip(*[(key, _revoked(row)) for key, row in sorted(executions)], strict=True)
         context.executions.put_many(execution_keys, values)
-        completions.ended(context, ExecutionBatch.of_rows(execution_keys, values), ExecutionState.CANCELLED)
+        completions.ended(
+            context, ExecutionBatch.of_rows(execution_keys, values), ExecutionState.CANCELLED, are_skipped=are_skipped
+        )
 
 
 def _revoked(execution_row: bytes, ended_ms: int | None = None, error: str = "") -> bytes:

@@ -35,7 +35,7 @@ def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
 def admit_one(context: ApplyContext, job_key: bytes) -> None:
     """Like `admit`, for a job whose execution has just been created and made ready."""
     if key_rows.job_ahead(context.writer, keys.unpack_id(job_key)):
-        execution_key, execution_row = newest_execution(context, job_key)
+        ((execution_key, execution_row),) = executions_of(context, [job_key])
         leave_waiting(context, execution_key, execution_row)
         defer(context, execution_key, execution_row, NEVER_MS)
 
@@ -67,16 +67,17 @@ def ready_ms(context: ApplyContext, execution_row: bytes) -> int:
     return context.now_ms if rows.cause_of(execution_row) else max(context.now_ms, due_ms)
 
 
-def newest_execution(context: ApplyContext, job_key: bytes) -> tuple[bytes, bytes]:
-    """Returns the key and row of an unfinished job's execution. The row is empty if the job has not fired."""
-    execution_key = job_table.get_all(context.writer, [job_key])[0][rows.JOB_LAST_EXECUTION]
-    return execution_key, (execution_key != keys.NO_EXECUTION and context.executions.get(execution_key)) or b""
+def executions_of(context: ApplyContext, job_keys: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+    """Returns the key and row of the newest execution of each job that has fired."""
+    newest = {job_row[rows.JOB_LAST_EXECUTION] for job_row in job_table.get_all(context.writer, job_keys)}
+    fired = sorted(newest - {keys.NO_EXECUTION})
+    return context.executions.get_many(fired) if fired else []
 
 
 def waiting_job(context: ApplyContext, digest: bytes) -> bytes:
     """Returns the job in the key's waiting place; empty if there is none."""
-    jobs = context.writer.get(context.tables.job_keys, digest)
-    if jobs is None or has_begun(newest_execution(context, last := jobs[-keys.ID_BYTES :])[1]):
+    last = (context.writer.get(context.tables.job_keys, digest) or b"")[-keys.ID_BYTES :]
+    if not last or any(has_begun(execution_row) for _, execution_row in executions_of(context, [last])):
         return b""
     return last
 
@@ -98,22 +99,20 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 def leave(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
     """Frees the places of jobs that have ended, and lets the jobs behind them move up. Harmless to repeat."""
     writer, table, gone = context.writer, context.tables.job_keys, {b"", *job_keys}
-    emptied = []
+    emptied, firsts = [], []
     for digest, jobs in writer.get_many(table, sorted(set(key_rows.digests_of(writer, job_keys)))):
         if left := [job_key for job_key in (jobs[: keys.ID_BYTES], jobs[keys.ID_BYTES :]) if job_key not in gone]:
             writer.put(table, digest, b"".join(left))
-            _release(context, *newest_execution(context, left[0]))
+            firsts.append(left[0])
         else:
             emptied.append(digest)
     if emptied:
         writer.delete_many(table, emptied)
-
-
-def _release(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Leaves it to the next Fire to make the execution ready, since the caller may be in the middle of a lease."""
-    if execution_row and is_deferred(execution_row):
-        leave_waiting(context, execution_key, execution_row)
-        defer(context, execution_key, execution_row, ready_ms(context, execution_row))
+    # The next Fire makes these ready, since the caller may be in the middle of a lease.
+    for execution_key, execution_row in executions_of(context, firsts):
+        if is_deferred(execution_row):
+            leave_waiting(context, execution_key, execution_row)
+            defer(context, execution_key, execution_row, ready_ms(context, execution_row))
 
 
 def _jobs_with_keys(batch: ExecutionBatch, columns: ProfileColumns) -> list[bytes]:
