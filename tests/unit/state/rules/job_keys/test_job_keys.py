@@ -515,7 +515,7 @@ def test_a_batch_cancels_the_jobs_of_several_leases(node: Node) -> None:
     first, second = take(node, 2), take(node, 2)
     node.want(JobsCreated, send_command("cab", due_ms=node.now_ms, if_running=IF_RUNNING_REPLACE))
     ended = [(one.token, *one.executions) for one in node.effects.leases_ended]
-    assert ended == [(second.token, 3), (first.token, 1), (first.token, 2)]
+    assert ended == [(first.token, 1, 2), (second.token, 3)]
     assert [record(node, job).row.state == rows.JOB_CANCELLED for job in (1, 2, 3, 4)] == [True, True, True, False]
     assert len(take(node).executions) == 3
 
