@@ -994,6 +994,7 @@ type Job struct {
 	IfRunning IfRunning `protobuf:"varint,60,opt,name=if_running,json=ifRunning,proto3,enum=raftsched.v1.IfRunning" json:"if_running,omitempty"`
 	// Input only, and only with a key and IF_WAITING_REPLACE. The job is due at most this long after it was created,
 	// however often its time is replaced. At least `delay`, and up to 10 years; no bound when unset.
+	// Refused together with `start_deadline`, which could then have passed before the last create.
 	MaxDelay *durationpb.Duration `protobuf:"bytes,61,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	// The number of creates that a job with a key stands for, including the first. Ignored in requests.
 	Sends uint64 `protobuf:"varint,62,opt,name=sends,proto3" json:"sends,omitempty"`

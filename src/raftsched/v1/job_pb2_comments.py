@@ -58,7 +58,7 @@ COMMENTS = {
     'raftsched.v1.Job.children': 'The children of the newest execution, if it has any. Set only by GetJob; ignored in requests. Since 0.4.0.',
     'raftsched.v1.Job.key': 'The job key, up to 200 characters. Among the jobs with the same namespace, handler and key, at most one has begun and at most one waits. A job waits until its first lease, and has begun from then until it ends. `if_waiting` and `if_running` decide whether a create makes a job, or is merged into one of these two. Only for one-off jobs without a name, upstreams or a parent. Needs cluster level 4.',
     'raftsched.v1.Job.if_waiting': 'Input only, and only with a key.',
-    'raftsched.v1.Job.max_delay': 'Input only, and only with a key and IF_WAITING_REPLACE. The job is due at most this long after it was created, however often its time is replaced. At least `delay`, and up to 10 years; no bound when unset.',
+    'raftsched.v1.Job.max_delay': 'Input only, and only with a key and IF_WAITING_REPLACE. The job is due at most this long after it was created, however often its time is replaced. At least `delay`, and up to 10 years; no bound when unset. Refused together with `start_deadline`, which could then have passed before the last create.',
     'raftsched.v1.Job.sends': 'The number of creates that a job with a key stands for, including the first. Ignored in requests.',
     'raftsched.v1.Job.concurrency_rate_per_s': "The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4. Since 0.4.0.",
     'raftsched.v1.IfWaiting': 'What a create does if a job with its key waits. It returns that job in both cases.',
