@@ -24,6 +24,8 @@ from raftsched.cli.parsing.dates import DATE_PATTERN
 
 _CAUSE = "the date is split over several columns"
 _ADVICE = "give the table one column each with the title year, month and day, or write YYYY-MM-DD in one column"
+_EDIT_TITLE = re.compile(r"\b(?:added|created|edited|exported|modified|published|updated)\b")
+_OTHER_COUNT_TITLE = re.compile(r"\b(?:week(?:day)?|quarter|lunar|fiscal)\b")
 
 
 class _Part(NamedTuple):
@@ -55,11 +57,10 @@ def with_whole_dates(table: Table, date_order: str | None, warn: Callable[[str],
     years, months, days = (_titled(table, part) for part in _PARTS)
     dated = [at for at in range(len(table.names)) if any(map(DATE_PATTERN.match, table.cells(at)))]
     if dated:
-        if years and months and days and not any(_is_same_date(table, at, days[0]) for at in dated):
-            raise ValueError(
-                f"{_CAUSE}, but the column {table.label(dated[0])!r} holds other dates; "
-                "remove that column, or choose it with --date-column"
-            )
+        if years and months and days:
+            _check_whole_dates(table, dated, days[0], warn)
+        return table
+    if not years and all(any(map(DATE_PATTERN.search, row)) for row in table.rows.values()):
         return table
     if not (months and days) and not any(map(has_date_parts, table.rows.values())):
         return table
@@ -89,14 +90,30 @@ def _holds(table: Table, at: int, part: _Part) -> bool:
     return any(map(part.value.fullmatch, table.cells(at)))
 
 
-def _is_same_date(table: Table, at: int, day: int) -> bool:
-    """Whether the whole dates in column `at` are the rows' own, and not, for example, those of their last edits."""
-    same = sum(row[day].lstrip("0") in row[at] for row in table.rows.values())
-    return same == len(table.rows) or DATE_TITLE.fullmatch(title_of(table.names[at])) is not None
+def _check_whole_dates(table: Table, dated: list[int], day: int, warn: Callable[[str], None]) -> None:
+    """Checks a table that has both whole and split dates. The whole ones count, unless they say when a row was edited.
+
+    The two may differ for a good reason, as with an observed day or a lunar date.
+    """
+    titles, label = [title_of(table.names[at]) for at in dated], table.label(dated[0])
+    if all(map(_EDIT_TITLE.search, titles)):
+        raise ValueError(
+            f"{_CAUSE}, but the column {label!r} holds other dates; remove that column, or choose it with --date-column"
+        )
+    agrees = any(all(_numbers(row[day]) <= _numbers(row[at]) for row in table.rows.values()) for at in dated)
+    if not agrees and not any(map(DATE_TITLE.fullmatch, titles)):
+        warn(
+            f"the days are read from the column {label!r}, although {table.label(day)!r} differs; "
+            "to be explicit, give --date-column"
+        )
+
+
+def _numbers(cell: str) -> set[str]:
+    return set(re.findall(r"[1-9]\d*", cell))
 
 
 def _by_values(table: Table, date_order: str | None, warn: Callable[[str], None]) -> list[int]:
-    """Returns the columns of year, month and day in a table without known titles."""
+    """Returns the columns of year, month and day in a table that lacks some of their titles."""
     years, others = ([at for at in range(len(table.names)) if _holds(table, at, part)] for part in (_YEAR, _MONTH))
     if len(years) != 1 or len(others) != 2:
         raise ValueError(f"{_CAUSE}, but it is unclear which of the numbers belong to it; {_ADVICE}")
@@ -105,6 +122,8 @@ def _by_values(table: Table, date_order: str | None, warn: Callable[[str], None]
     if date_order:
         return years + (others if date_order == "mdy" else others[::-1])
     days = [at for at in others if any(re.match(r"1[3-9]|[23]\d", cell) for cell in table.cells(at))]
+    if not days:
+        days = _titled(table, _DAY) or [at for at in others if at not in _titled(table, _MONTH)]
     if len(days) != 1 and years[0] > others[0]:
         raise ValueError(
             f"{_CAUSE}, and either the day or the month may come first; give --date-order dmy or --date-order mdy"
@@ -116,6 +135,9 @@ def _by_values(table: Table, date_order: str | None, warn: Callable[[str], None]
 
 
 def _joined(table: Table, columns: list[int]) -> Table:
+    for at in columns:
+        if _OTHER_COUNT_TITLE.search(title_of(table.names[at])):
+            raise ValueError(f"{_CAUSE}, but {table.label(at)!r} is no calendar year, month or day; {_ADVICE}")
     rows = {}
     for number, cells in table.rows.items():
         row = rows[number] = cells.copy()

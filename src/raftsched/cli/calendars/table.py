@@ -141,6 +141,10 @@ def begins_with_date(text: str) -> bool:
     return DATE_PATTERN.match(text.lstrip(" \"'-*•|,;=")) is not None
 
 
+def has_whole_dates(lines: Sequence[str]) -> bool:
+    return any(DATE_PATTERN.search(normalize_text(line.partition("#")[0])) for line in lines)
+
+
 def has_date_parts(cells: Sequence[str]) -> bool:
     """Whether a row has cells that may be a year, a month and a day."""
     is_possible = any(map(YEAR_CELL.fullmatch, cells)) and any(map(DAY_CELL.fullmatch, cells))
@@ -163,7 +167,9 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
         if is_split or DATE_PATTERN.search(normalize_text(line)) or NUMBER_BUT_YEAR.match(line):
             if not header and above and _fits(lines[above[0]], lines[index : index + _COMPARED_ROWS], above[1]):
                 return above
-            if header or is_split or any(map(begins_with_date, titles)):
+            # Above whole dates, a line such as "Report,2030,1,12" is a heading.
+            is_row = is_split and not has_whole_dates(lines[index : index + _COMPARED_ROWS * 2])
+            if header or is_row or any(map(begins_with_date, titles)):
                 break
             continue
         has_titles = sum(map(bool, titles)) > 1 and not any(map(_PART_OF_DATE.search, titles))

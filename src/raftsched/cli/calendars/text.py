@@ -24,6 +24,7 @@ from raftsched.cli.calendars.table import (
     Table,
     begins_with_date,
     find_header,
+    has_whole_dates,
     is_blank,
     is_time,
     listed,
@@ -162,11 +163,12 @@ def _table(lines: Sequence[str], options: TextOptions, content: CalendarContent)
 def _list_lines(lines: Sequence[str], content: CalendarContent) -> Iterator[tuple[int, str]]:
     entries = [(number, text) for number, line in enumerate(lines, 1) if not is_blank(text := _without_comment(line))]
     dates_come_first = any(begins_with_date(text) for _, text in entries)
+    has_dates = dates_come_first or has_whole_dates(lines)
     in_titles = True
     for number, text in entries:
         in_titles = in_titles and not NUMBER_BUT_YEAR.search(text) and not is_relative(text)
         # "n/a,Jan,2030" is a row that lacks its day, not a heading.
-        if in_titles and (dates_come_first or not _MONTH_COLUMN.search(lines[number - 1])):
+        if in_titles and (has_dates or not _MONTH_COLUMN.search(lines[number - 1])):
             content.warnings.append(f"line {number} has no date and is skipped: {text[:60]}")
         elif dates_come_first and not begins_with_date(text):
             # A line such as "Exported on 2030-01-05" must not become a holiday.

@@ -30,10 +30,23 @@ def test_the_columns_may_have_any_order(header: str, month: str) -> None:
         "observed,year,month,day\n2031-05-01,2031,5,1",
         "date,lunar year,lunar month,lunar day\n2031-05-01,2031,3,9",
         "date,year\nMay 1,2031",
+        "year,day,mnth\n2031,1,5",
+        "month,dy,year\n5,1,2031",
+        "holiday,year,month,day\n2031-05-01,2031,5,1st",
+        "name,month,day\nLabour (2031-05-01),5,1",
+        "Holidays,May,2031\nLabour 2031-05-01",
+        "Report,2031,1,12\ndate,name\n2031-05-01,Labour",
     ],
 )
 def test_other_columns_and_suffixes_do_not_mislead(text: str) -> None:
     assert read(text).days == {date(2031, 5, 1)}
+
+
+@pytest.mark.parametrize("header", ["observed,year,month,day", "holiday_date,lunar_year,lunar_month,lunar_day"])
+def test_whole_dates_count_where_the_parts_differ(header: str) -> None:
+    content = read(f"{header}\n2031-05-01,2031,5,3")
+    assert content.days == {date(2031, 5, 1)}
+    assert "--date-column" in content.warnings[0]
 
 
 def test_options_apply_to_the_columns_of_the_file() -> None:
@@ -57,6 +70,9 @@ def test_options_apply_to_the_columns_of_the_file() -> None:
         ("year,month,from,to\n2031,5,1,3", "single days"),
         ("year,month,day,hour\n2031,5,1,14", "single days"),
         ("year,month,day,edited\n2031,5,6,2030-11-20", "'edited' holds other dates"),
+        ("year,month,day,edited\n2031,5,1,2030-11-20", "'edited' holds other dates"),
+        ("year,week,day\n2031,18,1", "no calendar year"),
+        ("lunar year,lunar month,lunar day\n2031,1,1", "no calendar year"),
         ("year,date\n2031,1 May", "must be in one"),
         ("2031-05,1", "must be in one"),
         ("1;Mai;2031", "must be in one"),
