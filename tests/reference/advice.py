@@ -75,6 +75,10 @@ def _is_true(world: World, job: Job, response: Explanation) -> bool:
             return _OF_JOB[response.reason](world, job)
         if response.reason == "NOT_DUE":
             return execution.state == "WAITING" and execution.time_ms > world.model.now_ms
+        if response.reason == "FIRE_BACKLOG":
+            # Its job key has deferred it until now.
+            is_waiting = execution.state == "WAITING" and not execution.attempts
+            return bool(job.spec.key) and is_waiting and world.model.may_start(execution)
         return response.reason in _OF_EXECUTION and _OF_EXECUTION[response.reason](execution)
     if response.reason == "CALENDAR_EXCLUDED":
         named = [at for at in world.model.closed[job.spec.namespace] if f"{moment(at):%H:%M}" in response.summary]

@@ -147,6 +147,7 @@ def _follow_retention(world: World) -> None:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             is_kept |= job.is_needed and one is job.executions[-1]
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
+        job.lacks_history |= bool(job.spec.retention)
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
             # A later downstream cannot distinguish a removed skip from a tick that ran before it existed.
             job.skipped &= _listed_skips(world, job)

@@ -205,6 +205,8 @@ class Job:
     is_retired: bool = False
     is_pruned: bool = False
     has_finished_retiring: bool = False
+    # Whether retention has run while the job kept its history for only a second.
+    lacks_history: bool = False
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False

@@ -218,7 +218,9 @@ def _one_with_history(world: World, step: Step) -> list[Job]:
     """Draws at most one of the scheduled jobs that the step has changed, and whose history retention leaves whole."""
     touched = {event.job_id for event in world.seen.events} | {job.id for job in step.targets}
     jobs = [
-        job for job in world.model.present() if job.id in touched and has_schedule(job.spec) and not job.spec.retention
+        job
+        for job in world.model.present()
+        if job.id in touched and has_schedule(job.spec) and not (job.spec.retention or job.lacks_history)
     ]
     return step.rng.sample(jobs, min(len(jobs), 1))
 
