@@ -14,7 +14,7 @@ from typing import cast
 import lmdb
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import Store, Tables, View
+from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -61,7 +61,8 @@ class Writer:
         """Returns the values in the requested order. Raises ImpossibleState if a key does not exist."""
         found = self.get_each(table, wanted)
         if not all(found) and None in found:
-            raise ImpossibleState(f"{found.count(None)} rows are missing that others refer to")
+            name = next(name for name in TABLE_NAMES if getattr(self.tables, name) is table)
+            raise ImpossibleState(f"{found.count(None)} rows are missing that others refer to, in the table {name}")
         return cast("list[bytes]", found)
 
     def get_each(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[bytes | None]:

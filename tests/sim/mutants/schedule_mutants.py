@@ -237,7 +237,7 @@ SCHEDULE_MUTANTS = (
         "sweeps a profile in use",
         "interning notifies a running sweep",
         _patched(SweepMarks, "keep_profiles", lambda _marks, _numbers: None),
-        ("unknown profile", "there is no profile", "profiles in use were removed", "is missing"),
+        ("unknown profile", "there is no profile", "profiles in use were removed", "is missing", "the table profiles"),
         (),
         client_pause_s=(0.05, 0.3),
         fault_s=25.0,
