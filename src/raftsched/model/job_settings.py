@@ -153,8 +153,8 @@ SETTINGS = (
             "Maximum of simultaneous executions for --concurrency-key.  [default: 1]",
             written=(1, None), zero="the default: 1 with a concurrency_key, and no limit without one"),
     Setting("concurrency_rate_per_s", "concurrency_rate", Topic.QUEUEING,
-            "Maximum of leases per second for --concurrency-key, on average (0: no limit).",
-            level=levels.LEVEL_4),
+            "Maximum of leases per second for --concurrency-key, on average.  [default: no limit]",
+            level=levels.LEVEL_4, zero="no limit"),
     Setting("dependencies.rule", "dependency_rule"),
     # The key itself is stored with the job, so that jobs with different keys share a profile.
     Setting("key", "has_key", level=levels.LEVEL_4),
