@@ -79,12 +79,16 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
                 raise RuleBroken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
 
 
-def check_round_robin(world: World, taken: list[Execution]) -> None:
-    """Checks rule 8: handlers are served round-robin, including those whose due jobs have not fired yet."""
+def handlers_with_work(world: World) -> set[str]:
     ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
     due = {job.spec.handler for job in world.model.due() if not job.recurs}
+    return ready | due
+
+
+def check_round_robin(world: World, taken: list[Execution]) -> None:
+    """Checks rule 8: handlers are served round-robin, including those whose due jobs have not fired yet."""
     served = {world.seen.executions[one.id].handler for one in taken}
-    world.passed_over = {handler: world.passed_over.get(handler, 0) + 1 for handler in (ready | due) - served}
+    world.passed_over = {one: world.passed_over.get(one, 0) + 1 for one in handlers_with_work(world) - served}
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
             raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")
