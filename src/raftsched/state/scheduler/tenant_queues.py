@@ -158,10 +158,12 @@ class TenantQueues:
     def add(self, runs: Iterable[Run]) -> None:
         tenants, kinds, throttled = self.tenants, self.kinds, self.throttled_lanes
         long_bytes = min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        tenant_count = len(tenants)
         for tenant, lane, more in runs:
             if (queue := tenants.get(tenant)) is None:
                 queue = tenants[tenant] = TenantQueue(tenant)
-                if len(tenants) > MOST_TRACKED:
+                tenant_count += 1
+                if tenant_count > MOST_TRACKED:
                     untrack(tenants, queue, queue.lanes)
                     queue.open_lanes.untrack()
             if (kind := kinds.get(lane >> KEY_BITS)) is None:
