@@ -67,11 +67,8 @@ def test_a_lease_row_reads_back(
     assert rows.LeaseRow.unpack(row.pack()) == row
 
 
-@given(U32, U64, U32, U32, U64, U64, U32)
-def test_a_limit_row_reads_back(
-    concurrency: int, rate: int, burst: int, weight: int, level: int, at_ms: int, number: int
-) -> None:
-    row = limit_rows.LimitRow(concurrency, rate, burst, weight, level, at_ms, number)
+@given(st.builds(limit_rows.LimitRow, U32, U64, U32, st.integers(0, 2**16 - 1), U64, U64, U32, st.booleans()))
+def test_a_limit_row_reads_back(row: limit_rows.LimitRow) -> None:
     assert limit_rows.LimitRow.unpack(row.pack()) == row
 
 
