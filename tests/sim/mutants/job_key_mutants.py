@@ -27,4 +27,10 @@ def forgets_that_a_send_was_merged() -> AbstractContextManager[Any]:
 
 def never_releases_the_waiting_job() -> AbstractContextManager[Any]:
     """A job stays deferred after the job ahead of it has ended."""
-    return mock.patch.object(places, "_release", return_value=None)
+    leave = places.leave
+
+    def without_release(*arguments: Any) -> None:
+        with mock.patch.object(places, "is_deferred", return_value=False):
+            leave(*arguments)
+
+    return mock.patch.object(places, "leave", without_release)
