@@ -541,6 +541,7 @@ BACKLOGS: dict[str, Callable[[int], tuple[int, int]]] = {
     "backlog_of_1000_tenants": lambda number: (number // 1_000, number),
     "backlog_sharing_200_keys": lambda number: divmod(number, 200),
     "backlog_sharing_2000_keys": lambda number: divmod(number, 2_000),
+    "backlog_sharing_70000_keys": lambda number: divmod(number, 70_000),
 }
 
 

@@ -1,83 +1,135 @@
-"""Unthrottles lanes one tenant at a time, if many tenants wait for the same concurrency key.
+"""Unthrottles lanes one at a time, if many tenants wait for the same concurrency key.
 
 A lane is a tenant's subqueue for one handler, namespace and concurrency key, and has the same id in every tenant. The
 id is *eased* if its key may have capacity again, but its lanes are still throttled. Each is unthrottled only when the
-round-robin reaches its tenant. That avoids a thundering herd: the first tenant may use up the key, and the lease would
-then have to throttle all the other lanes again.
+round-robin reaches it. That avoids a thundering herd: the first tenant may use up the key, and the lease would then
+have to throttle all the other lanes again.
 """
 
-from bisect import bisect_right, insort
+import math
+from collections.abc import Iterator
+from heapq import heappop, heappush
 
 from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK
 from raftsched.state.scheduler.limits import Allowance
-from raftsched.state.scheduler.ring import Ring
+from raftsched.state.scheduler.ring import Ring, order_after
 from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
+
+# For each tenant that `_search` tries in vain, it looks up the next tenant of this many lanes.
+_LOOKUPS_PER_MISS = 16
 
 
 class EasedLanes:
-    """The eased lanes of one priority during one lease, which visits the tenants in order.
+    """The eased lanes of one priority during one lease, which visits the tenants in order after the tenant `start`.
 
-    No further lane becomes eased during the lease. `barred` has the kinds of lanes (see the package's docstring) that
-    the lease skips, because the worker cannot run them or their handler's limit is exhausted.
+    `barred` has the kinds of lanes (see the package's docstring) that the lease skips, because the worker cannot run
+    them or their handler's limit is exhausted. An eased lane is *available* if it is not barred, and its key has
+    capacity. No lane becomes available during a lease, so one pass over the tenants serves all its rounds.
 
-    A lane that the visited tenant lacks is *deferred* to the next tenant that has it. So a turn is cheap both if the
-    tenants share all keys, and if each has only a few of them.
-
-    Invariant: each eased lane that the lease could take is either in `_current` or in `_deferred`.
+    Invariant: `_tenants` has each unthrottled tenant with an available lane, from `start` up to `_furthest`. The
+    round-robin has not reached `_furthest` yet. It is None once the pass is complete.
     """
 
-    def __init__(self, ready: TenantQueues, barred: set[Kind], allowance: Allowance) -> None:
+    def __init__(self, ready: TenantQueues, barred: set[Kind], allowance: Allowance, start: int) -> None:
         self._ready = ready
         self._barred = barred
         self._allowance = allowance
-        # The ids of the lanes to look for in the next tenant, in ascending order.
-        self._current = sorted(ready.eased_lanes)
-        # The ids of the deferred lanes, by the next tenant that has them. `_deferred_to` has those tenants in order.
-        self._deferred: dict[int, list[int]] = {}
-        self._deferred_to = Ring()
+        self._tenants = Ring()
+        # By tenant: where `open_next` last began to search, and the lane that it opened. None is available in between.
+        self._opened: dict[int, tuple[int, int]] = {}
+        self._further = self._search(start)
+        self._advance()
 
     def next_tenant(self, position: int, other: int | None) -> int | None:
         """Returns the tenant that the round-robin visits after the tenant `position`.
 
-        `other` is the next tenant with an unthrottled lane. It is returned unless a tenant that may have an eased lane
+        `other` is the next tenant with an open lane. It is returned unless a tenant that may have an available lane
         comes before it.
         """
-        tenants = self._ready.waiting_tenants if self._current else self._deferred_to
-        if not tenants.size:
-            return other
-        tenant = tenants.after(position)
-        if other is not None and (other <= position, other) < (tenant <= position, tenant):
-            return other
-        if tenant in self._deferred:
-            self._deferred_to.remove(tenant)
-            for lane in self._deferred.pop(tenant):
-                insort(self._current, lane)
-        return tenant
+        while self._tenants.size:
+            if (tenant := self._tenants.after(position)) == self._furthest:
+                self._advance()
+            if tenant in self._ready.waiting_tenants:
+                is_first = other is None or order_after(position, tenant) < order_after(position, other)
+                return tenant if is_first else other
+            self._tenants.remove(tenant)
+        if other is None:
+            self._ready.searched_kinds.update(kind for kind in self._ready.kinds.values() if kind not in self._barred)
+        return other
 
     def open_next(self, queue: TenantQueue, position: int) -> None:
-        """Unthrottles the tenant's first eased lane after `position`.
-
-        If the tenant's own limit is exhausted, this unthrottles all its eased lanes. They then wait only for the
-        tenant's limit. If they stayed eased, `TenantQueues.leasable` would report them as available work, and the lease
-        loop would propose leases that get nothing.
-        """
-        ready, current = self._ready, self._current
-        while current and queue.open_lanes.size < len(queue.lanes):
-            lane = current[at := bisect_right(current, position) % len(current)]
-            kind = ready.kinds[lane >> KEY_BITS]
-            if self._allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
-                ready.eased_lanes.remove(current.pop(at))
-            elif kind in self._barred:
-                del current[at]
-            elif lane in queue.open_lanes and not queue.is_throttled:
+        """Makes sure that the tenant has no available lane between the lane `position` and its next open lane."""
+        if queue.tenant not in self._tenants:
+            return
+        if latest := self._opened.get(queue.tenant):
+            start, opened = latest
+            is_ahead = position == start or order_after(start, position) < order_after(start, opened)
+            if is_ahead and opened in queue.open_lanes and self._ready.kinds[opened >> KEY_BITS] not in self._barred:
                 return
-            elif (tenant := ready.throttled_lanes[lane].after(queue.tenant - 1)) != queue.tenant:
-                if tenant not in self._deferred:
-                    self._deferred_to.add(tenant)
-                self._deferred.setdefault(tenant, []).append(current.pop(at))
-            else:
-                ready.unthrottle_lane(queue, lane)
-                if lane not in ready.eased_lanes:
-                    del current[at]
-                if not queue.is_throttled:
-                    return
+        if (lane := self._next_available(queue, position)) is None:
+            self._tenants.remove(queue.tenant)
+        else:
+            self._ready.unthrottle_lane(queue, lane)
+            self._opened[queue.tenant] = position, lane
+
+    def _advance(self) -> None:
+        self._furthest = next(self._further, None)
+        if self._furthest is not None:
+            self._tenants.add(self._furthest)
+
+    def _search(self, start: int) -> Iterator[int]:
+        """Yields the unthrottled tenants with an available lane, in one pass around the ring.
+
+        Trying each waiting tenant is cheap if most have such a lane. Looking up each lane's next tenant is cheap if few
+        do. So it does both in step, and jumps ahead whenever it knows the next tenant of every lane.
+        """
+        ready, position = self._ready, start
+        reached = False, start
+        unknown = ready.eased_lanes.members()
+        # A min-heap of the other lanes, by the order of their next tenants.
+        known: list[tuple[tuple[bool, int], int]] = []
+        while (unknown or known) and ready.waiting_tenants.size:
+            if not unknown:
+                (has_wrapped, tenant), _ = known[0]
+                reached = has_wrapped, (position := tenant - 1)
+            position = ready.waiting_tenants.after(position)
+            if order_after(start, position) <= reached:
+                return
+            reached = order_after(start, position)
+            while known and known[0][0] <= reached:
+                unknown.append(heappop(known)[1])
+            if self._next_available(ready.tenants[position], 0) is not None:
+                yield position
+                continue
+            for lane in unknown[-_LOOKUPS_PER_MISS:]:
+                if lane in ready.eased_lanes and self._check(lane):
+                    order = order_after(start, ready.throttled_lanes[lane].after(position))
+                    if order > reached:
+                        heappush(known, (order, lane))
+            del unknown[-_LOOKUPS_PER_MISS:]
+
+    def _next_available(self, queue: TenantQueue, position: int) -> int | None:
+        """Returns the tenant's first available lane after `position`: a leapfrog join of its lanes with the eased."""
+        own, eased = queue.throttled_lanes, self._ready.eased_lanes
+        for first, last in ((position, math.inf), (-1, position)):
+            passed = first
+            while own and eased.size and passed < (lane := own.after(passed)) <= last:
+                if (nearest := eased.after(lane - 1)) < lane:
+                    break
+                if nearest > lane:
+                    passed = nearest - 1
+                elif self._check(lane):
+                    return lane
+                else:
+                    passed = lane | KEY_MASK if self._ready.kinds[lane >> KEY_BITS] in self._barred else lane
+        return None
+
+    def _check(self, lane: int) -> bool:
+        """Returns whether an eased lane is available. If its key is exhausted, it is no longer eased."""
+        kind = self._ready.kinds[lane >> KEY_BITS]
+        if kind in self._barred:
+            return False
+        if self._allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
+            self._ready.end_easing(lane)
+            return False
+        return True

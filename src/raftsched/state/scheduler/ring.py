@@ -9,6 +9,11 @@ from raftsched.state.scheduler.acyclic import untrack
 CHUNK = 2_048
 
 
+def order_after(position: int, number: int) -> tuple[bool, int]:
+    """Returns a sort key for going around a ring from `position`, which itself comes last."""
+    return number <= position, number
+
+
 class Ring:
     """Keeps its members in sorted lists, the *chunks*: those in `_chunks`, and then `_last`. Most need only `_last`.
 

@@ -11,12 +11,13 @@ taking single turns, because the first would otherwise use it up.
 
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.eased_lanes import EasedLanes
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
 from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
+from raftsched.state.scheduler.ring import order_after
 from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Waiter
 
@@ -52,7 +53,6 @@ class Turns:
         self._ready = ready
         # The *barred* kinds, which this lease skips: the worker cannot run them, or their handler's limit is exhausted.
         self._barred = foreign | ready.throttled_kinds
-        self._eased = EasedLanes(ready, self._barred, allowance) if ready.eased_lanes else None
         self._cursors = cursors
         self._allowance = allowance
         self._wait = wait
@@ -62,6 +62,8 @@ class Turns:
         self.taken: list[Entries] = []
         self.last, self.used = cursors.get(LAST, -1), cursors.get(USED, 0)
         self.last_lanes: dict[int, int] = {}
+        start = self.last - 1 if self.used else self.last
+        self._eased = EasedLanes(ready, self._barred, allowance, start) if ready.eased_lanes.size else None
 
     def take(self, wanted: int) -> int:
         """Takes up to `wanted` executions, and returns their number. It is lower only if no more can be leased."""
@@ -143,9 +145,7 @@ class Turns:
             if tenant is None:
                 return None
             queue = ready.tenants[tenant]
-            if self._eased and queue.is_throttled:
-                self._eased.open_next(queue, 0)
-            elif (allowance.has_default or tenant in allowance.weights) and not allowance.left(tenant_slot(tenant)):
+            if (allowance.has_default or tenant in allowance.weights) and not allowance.left(tenant_slot(tenant)):
                 self._throttle(queue)
             elif turn := self._next_lane(queue, self.last_lanes.get(tenant) or self._cursors.get(tenant, 0)):
                 return turn
@@ -160,7 +160,7 @@ class Turns:
         present, kinds = self._ready.kinds, self._candidates
         kinds[:] = [number for number in kinds if number in present and present[number] not in self._barred]
         found = [tenant for kind in kinds if (tenant := self._ready.next_tenant_with(kind, position)) is not None]
-        return min(found, key=lambda tenant: (tenant <= position, tenant), default=None)
+        return min(found, key=partial(order_after, position), default=None)
 
     def _next_lane(self, queue: TenantQueue, lane: int) -> Turn | None:
         """Returns the tenant's first lane after `lane` that can give an execution."""

@@ -22,15 +22,14 @@ from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHO
 from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 
-# If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes (eased_lanes.py).
-MOST_UNTHROTTLED_AT_ONCE = 8
-# Once this many tenants have a lane with the same concurrency key, those of further tenants start throttled.
-MOST_OPEN_SHARERS = 32
+# If more tenants than this have a lane with one concurrency key, or wait for it, their lanes are opened only when their
+# turns come (eased_lanes.py). A lease may have to throttle this many lanes for each key that is exhausted.
+MOST_OPEN_SHARERS = 4
 _CACHED_GROUPS = 1_000
 # Few leases need `Kind.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond this
 # many tenants or lanes that would take too long, and they are updated at each change instead.
 MOST_ON_DEMAND = 2_048
-# Further tenant queues are hidden from the garbage collector, which costs about a microsecond each.
+# Further tenant queues and rings are hidden from the garbage collector, which costs about a microsecond each.
 MOST_TRACKED = 1_024
 
 
@@ -47,6 +46,8 @@ class Kind:
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
+    # The number of its lane ids in `TenantQueues.eased_lanes`.
+    eased_count: int = 0
     # Together these hold every unthrottled tenant with an open lane of this kind, and possibly other tenants. Adding to
     # a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND members.
     # `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
@@ -60,13 +61,15 @@ class TenantQueue:
     Invariant: no field, and no field of a Kind, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
     """
 
-    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant")
+    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant", "throttled_lanes")
 
     def __init__(self, tenant: int) -> None:
         self.tenant = tenant
         # By lane id. No lane is empty.
         self.lanes: dict[int, Entries] = {}
         self.open_lanes = Ring()
+        # The other lanes; None if there is none.
+        self.throttled_lanes: Ring | None = None
         # The number of executions in the open lanes, by kind. Holds no zeros. None until the tenant is first
         # throttled, or has more than MOST_ON_DEMAND lanes.
         self.open_counts: dict[Kind, int] | None = None
@@ -110,13 +113,16 @@ class TenantQueues:
         self.kinds_by_handler: dict[int, set[int]] = {}
         # The tenants that have an open lane and are not throttled.
         self.open_tenants = Ring()
-        # The tenants that have a throttled lane.
+        # The tenants that have a throttled lane and are not throttled.
         self.waiting_tenants = Ring()
         self.throttled_kinds: set[Kind] = set()
         # By lane id: the tenants whose lane with that id is throttled. No ring is empty.
         self.throttled_lanes: dict[int, Ring] = {}
         # The keys of `throttled_lanes` that may have capacity again, but have too many tenants to unthrottle at once.
-        self.eased_lanes: set[int] = set()
+        self.eased_lanes = Ring()
+        # The kinds of which a lease has found no eased lane to take, as when only throttled tenants have them. Without
+        # it, the lease loop would keep proposing leases that get nothing. No lease reads it.
+        self.searched_kinds: set[Kind] = set()
         # Caches `foreign_kinds` until a kind comes or goes.
         self._foreign: dict[HandlerSet, set[Kind]] = {}
         # By id of a lane with a concurrency key: how many tenants have it. Holds no zeros.
@@ -133,12 +139,13 @@ class TenantQueues:
         return found
 
     def leasable(self, handlers: HandlerSet) -> int:
-        """Counts the unthrottled executions for these handlers. A lane in `eased_lanes` counts as one execution."""
-        barred = self.foreign_kinds(handlers) | self.throttled_kinds
-        count = sum([kind.count - kind.throttled_count for kind in self.kinds.values() if kind not in barred])
-        for lane in self.eased_lanes:
-            if self.kinds[lane >> KEY_BITS] not in barred:
-                count += self.throttled_lanes[lane].size
+        """Counts the unthrottled executions for these handlers. An eased lane counts as many as its key's limit."""
+        barred, count = self.foreign_kinds(handlers) | self.throttled_kinds, 0
+        for kind in self.kinds.values():
+            if kind not in barred:
+                count += kind.count - kind.throttled_count
+                if kind.eased_count and kind not in self.searched_kinds:
+                    count += min(kind.throttled_count, kind.eased_count * kind.concurrency_limit)
         return count
 
     def next_tenant_with(self, kind_id: int, position: int) -> int | None:
@@ -200,7 +207,7 @@ class TenantQueues:
             self.throttle_lane(queue, lane)
         elif sharers > MOST_OPEN_SHARERS:
             self.throttle_lane(queue, lane)
-            self.eased_lanes.add(lane)
+            self._ease(lane)
 
     def pop(self, queue: TenantQueue, kind: Kind, lane: int, count: int) -> Entries:
         """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
@@ -253,6 +260,7 @@ class TenantQueues:
         if not self.kinds_by_handler[kind.handler_slot]:
             del self.kinds_by_handler[kind.handler_slot]
         self.throttled_kinds.discard(kind)
+        self.searched_kinds.discard(kind)
         self._foreign.clear()
 
     def _open(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
@@ -290,6 +298,8 @@ class TenantQueues:
         queue.is_throttled = True
         if queue.open_lanes.size:
             self.open_tenants.remove(queue.tenant)
+        if queue.throttled_lanes:
+            self.waiting_tenants.remove(queue.tenant)
         for kind, count in self._open_counts(queue).items():
             kind.throttled_count += count
 
@@ -299,6 +309,9 @@ class TenantQueues:
         queue.is_throttled = False
         if queue.open_lanes.size:
             self.open_tenants.add(tenant)
+        if queue.throttled_lanes:
+            self.waiting_tenants.add(tenant)
+            self.searched_kinds.clear()
         for kind, count in self._open_counts(queue).items():
             kind.throttled_count -= count
             kind.unsorted_tenants.add(tenant)
@@ -310,11 +323,18 @@ class TenantQueues:
     def throttle_lane(self, queue: TenantQueue, lane: int) -> None:
         if (waiting := self.throttled_lanes.get(lane)) is None:
             waiting = self.throttled_lanes[lane] = Ring()
+            if len(self.throttled_lanes) > MOST_TRACKED:
+                waiting.untrack()
             self._by_key.setdefault(key_slot(lane & KEY_MASK), set()).add((self, lane))
         waiting.add(queue.tenant)
         kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
-        if queue.open_lanes.size == len(queue.lanes):
-            self.waiting_tenants.add(queue.tenant)
+        if queue.throttled_lanes is None:
+            queue.throttled_lanes = Ring()
+            if len(self.tenants) > MOST_TRACKED:
+                queue.throttled_lanes.untrack()
+            if not queue.is_throttled:
+                self.waiting_tenants.add(queue.tenant)
+        queue.throttled_lanes.add(lane)
         self._close(queue, kind, lane)
         self._count_open(queue, kind, -count)
         kind.throttled_count += count
@@ -324,7 +344,8 @@ class TenantQueues:
             waiting.remove(queue.tenant)
         else:
             del self.throttled_lanes[lane]
-            self.eased_lanes.discard(lane)
+            if lane in self.eased_lanes:
+                self.end_easing(lane)
             with_key = self._by_key[slot := key_slot(lane & KEY_MASK)]
             with_key.remove((self, lane))
             if not with_key:
@@ -333,13 +354,27 @@ class TenantQueues:
         self._open(queue, kind, lane)
         self._count_open(queue, kind, count)
         kind.throttled_count -= count
-        if queue.open_lanes.size == len(queue.lanes):
-            self.waiting_tenants.remove(queue.tenant)
+        if queue.throttled_lanes and queue.throttled_lanes.size > 1:
+            queue.throttled_lanes.remove(lane)
+        else:
+            queue.throttled_lanes = None
+            if not queue.is_throttled:
+                self.waiting_tenants.remove(queue.tenant)
 
     def ease_lanes(self, lane: int) -> None:
         """Lets leases try the throttled lanes of all tenants with this id again."""
-        if (waiting := self.throttled_lanes[lane]).size > MOST_UNTHROTTLED_AT_ONCE:
-            self.eased_lanes.add(lane)
+        if (waiting := self.throttled_lanes[lane]).size > MOST_OPEN_SHARERS:
+            self._ease(lane)
             return
         for tenant in waiting.members():
             self.unthrottle_lane(self.tenants[tenant], lane)
+
+    def _ease(self, lane: int) -> None:
+        self.searched_kinds.discard(kind := self.kinds[lane >> KEY_BITS])
+        if lane not in self.eased_lanes:
+            self.eased_lanes.add(lane)
+            kind.eased_count += 1
+
+    def end_easing(self, lane: int) -> None:
+        self.eased_lanes.remove(lane)
+        self.kinds[lane >> KEY_BITS].eased_count -= 1

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.scheduler import blocks, cursors, tenant_queues
+from raftsched.state.scheduler import blocks, cursors, eased_lanes, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.call_counts import calls_of
 from tests.unit.state.support.machines import QUEUE, Node, create_command
@@ -52,6 +52,27 @@ def a_tenant_with_many_keys_reaches_its_limit(node: Node, size: int) -> int:
     return node.open_session()
 
 
+def a_tenant_with_shared_keys_reaches_its_limit(node: Node, size: int) -> int:
+    session = shared_keys_are_freed(node, size)
+    for name in names(8):
+        node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name=name, concurrency=1, weight=1))
+    return session
+
+
+def a_waiting_tenant_lacks_the_shared_keys(node: Node, size: int) -> int:
+    node.create(2, tenant="other", concurrency_key="own", concurrency_limit=1)
+    node.fire()
+    node.lease(node.open_session())
+    return shared_keys_are_freed(node, size)
+
+
+def few_of_the_waiting_tenants_have_the_freed_key(node: Node, size: int) -> int:
+    node.create(size, tenants=[f"other{name}" for name in names(size)], concurrency_key="held", concurrency_limit=1)
+    node.fire()
+    node.lease(node.open_session())
+    return shared_keys_are_freed(node, 8)
+
+
 def a_handler_is_mistyped(node: Node, size: int) -> int:
     node.create(handler="mistyped")
     node.create(size, tenants=names(size))
@@ -66,6 +87,9 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
         keys_are_exhausted_at_a_restart,
         shared_keys_are_freed,
         a_tenant_with_many_keys_reaches_its_limit,
+        a_tenant_with_shared_keys_reaches_its_limit,
+        a_waiting_tenant_lacks_the_shared_keys,
+        few_of_the_waiting_tenants_have_the_freed_key,
         a_handler_is_mistyped,
     ],
 )
@@ -78,7 +102,7 @@ def test_a_lease_costs_the_same_with_ten_times_the_lanes(
         node = Node(tmp_path / str(size))
         session = prepare(node, size)
         with closing(node.machine):
-            calls.append(calls_of(partial(node.lease, session, 5)))
+            calls.append(calls_of(partial(node.lease, session, 11)))
     assert calls[1] < 1.2 * calls[0], calls
 
 
@@ -136,9 +160,10 @@ def run_with_shared_keys(node: Node, rng: random.Random) -> None:
 def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    bounds = ("MOST_UNTHROTTLED_AT_ONCE", "MOST_OPEN_SHARERS", "MOST_ON_DEMAND")
+    bounds = ("MOST_OPEN_SHARERS", "MOST_ON_DEMAND")
     for name in bounds:
         monkeypatch.setattr(tenant_queues, name, seed % 3)
+    monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 1 if seed % 2 else 16)
     run_with_shared_keys(node, random.Random(seed))
     for name in bounds:
         monkeypatch.setattr(tenant_queues, name, 1_000)

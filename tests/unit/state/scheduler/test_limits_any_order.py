@@ -36,12 +36,12 @@ KEYS = st.sampled_from(
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
-    throttled_singly = tenant_queues.MOST_UNTHROTTLED_AT_ONCE
+    throttled_singly = tenant_queues.MOST_OPEN_SHARERS
 
     @initialize()
     def begin(self) -> None:
-        self.singly_before, tenant_queues.MOST_UNTHROTTLED_AT_ONCE = (
-            tenant_queues.MOST_UNTHROTTLED_AT_ONCE,
+        self.singly_before, tenant_queues.MOST_OPEN_SHARERS = (
+            tenant_queues.MOST_OPEN_SHARERS,
             self.throttled_singly,
         )
         self.directory = tempfile.TemporaryDirectory()
@@ -230,7 +230,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             self.node.machine.close()
             self.cold.machine.close()
             self.directory.cleanup()
-            tenant_queues.MOST_UNTHROTTLED_AT_ONCE = self.singly_before
+            tenant_queues.MOST_OPEN_SHARERS = self.singly_before
 
 
 class ManyLanesInAnyOrder(LimitsInAnyOrder):

@@ -115,7 +115,6 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 1)
     monkeypatch.setattr(tenant_queues, "MOST_OPEN_SHARERS", 1)
     monkeypatch.setattr(blocks, "MOST_REWRITTEN", 1)
-    monkeypatch.setattr(tenant_queues, "MOST_UNTHROTTLED_AT_ONCE", 1)
 
 
 SEEDS = [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 25))]

@@ -14,7 +14,7 @@ from raftsched.state.earlier.scheduler.round_robin import LOWER_PRIORITY_EVERY
 from raftsched.state.results import Leased, LimitStored
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring
-from raftsched.state.scheduler.tenant_queues import MOST_UNTHROTTLED_AT_ONCE
+from raftsched.state.scheduler.tenant_queues import MOST_OPEN_SHARERS
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import Node, create_command
 from tests.unit.state.support.workers import open_with
@@ -278,7 +278,7 @@ def test_a_turn_does_not_visit_each_handler_of_other_workers(node: Node, monkeyp
 
 
 def test_a_turn_does_not_visit_each_freed_key_of_other_workers(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    names = [f"t{number}" for number in range(2 * MOST_UNTHROTTLED_AT_ONCE)]
+    names = [f"t{number}" for number in range(2 * MOST_OPEN_SHARERS)]
     for key in "abcde":
         node.create(len(names), tenants=names, handler="keyed", concurrency_key=key, concurrency_limit=1)
     node.create(len(names), tenants=names)
