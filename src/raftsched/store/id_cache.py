@@ -7,6 +7,10 @@ import numpy as np
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
 
+# The first write to new memory can take 2 ms per megabyte in a virtual machine. A growing cache therefore touches only
+# this many new slots at a time.
+TOUCHED_AT_ONCE = 1 << 18
+
 
 class IdCache:
     """A direct-mapped cache: an id's slot is the id modulo `size`, and a record evicts the one that is in its slot.
@@ -25,7 +29,10 @@ class IdCache:
         self.size = size
         # The id in each slot. An empty slot has an id that belongs in another slot, so no lookup matches it.
         self._ids = arrays.id_range(1, size)
-        self._records = np.zeros(size, self._opaque)
+        self._records: Records = np.zeros(size, self._opaque)
+        # While the cache prepares to grow: its future records, and how many of them have been touched.
+        self._larger: Records | None = None
+        self._touched = 0
 
     def get(self, ids: Ints) -> tuple[Records, Mask]:
         """Returns a new array with a record for each id, and whether each was cached.
@@ -55,12 +62,20 @@ class IdCache:
         self._ids[slots] = slots + 1
 
     def resize(self, size: int) -> None:
-        """Changes the number of slots. A cache that grows keeps its records, and one that shrinks is emptied."""
-        ids, records, before = self._ids, self._records, self.size
-        self._allocate(size)
-        if size > before:
-            slots = arrays.id_range(0, before)
-            is_used = (ids & (before - 1)) == slots
-            slots[is_used] = ids[is_used] & (size - 1)
-            self._records[slots] = records
-            self._ids[slots[is_used]] = ids[is_used]
+        """Changes the number of slots. A cache that grows keeps its records, and one that shrinks is emptied.
+
+        A large cache grows only after several calls, so repeat the call while the cache is too small.
+        """
+        if size <= self.size:
+            self._allocate(size)
+            return
+        if self._larger is None or len(self._larger) != size:
+            self._larger, self._touched = np.empty(size, self._opaque), 0
+        if self._touched + TOUCHED_AT_ONCE < size:
+            self._larger[self._touched : self._touched + TOUCHED_AT_ONCE].view(np.uint8).fill(0)
+            self._touched += TOUCHED_AT_ONCE
+            return
+        # One copy of each record lands in its id's new slot. The slots of the other copies count as empty.
+        self._larger.reshape(-1, self.size)[:] = self._records
+        self._ids = np.tile(self._ids, size // self.size)
+        self._records, self._larger, self.size = self._larger, None, size

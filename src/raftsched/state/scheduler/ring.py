@@ -43,8 +43,8 @@ class Ring:
         """Returns the lowest member above `position`, or else the lowest of all. The ring must not be empty."""
         if not self._chunks:
             return self._last[bisect_right(self._last, position) % self.size]
-        for at in range(bisect_right(self._bounds, position), len(self._chunks) + 1):
-            chunk = self._chunks[at] if at < len(self._chunks) else self._last
+        at = bisect_right(self._bounds, position)
+        for chunk in (*self._chunks[at : at + 2], self._last):
             if chunk and position < chunk[-1]:
                 return chunk[bisect_right(chunk, position)]
         return self._chunks[0][0]

@@ -125,7 +125,8 @@ class TenantQueues:
         self.searched_kinds: set[Kind] = set()
         # Caches `foreign_kinds` until a kind comes or goes.
         self._foreign: dict[HandlerSet, set[Kind]] = {}
-        # By id of a lane with a concurrency key: how many tenants have it. Holds no zeros.
+        # By id of a lane with a concurrency key: about how many tenants have it, and never more. Holds no zeros.
+        # Lanes that arrive while there is only one tenant are not counted.
         self._sharers: dict[int, int] = {}
         untrack(self._sharers)
 
@@ -202,10 +203,11 @@ class TenantQueues:
         """Accounts for a new, open lane that has a concurrency key."""
         if len(queue.lanes) > MOST_ON_DEMAND:
             self._open_counts(queue)
-        sharers = self._sharers[lane] = self._sharers.get(lane, 0) + 1
+        if len(self.tenants) > 1:
+            add_count(self._sharers, lane, 1)
         if kind.concurrency_limit <= self._leased.get(key_slot(lane & KEY_MASK), 0):
             self.throttle_lane(queue, lane)
-        elif sharers > MOST_OPEN_SHARERS:
+        elif self._sharers.get(lane, 0) > MOST_OPEN_SHARERS:
             self.throttle_lane(queue, lane)
             self._ease(lane)
 
@@ -247,7 +249,7 @@ class TenantQueues:
         """Drops an open lane that has run empty, and its tenant queue and its kind if they have no other."""
         del queue.lanes[lane]
         self._close(queue, kind, lane)
-        if kind.concurrency_limit:
+        if kind.concurrency_limit and lane in self._sharers:
             add_count(self._sharers, lane, -1)
         if not queue.lanes:
             del self.tenants[queue.tenant]
