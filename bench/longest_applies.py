@@ -33,7 +33,8 @@ from raftsched.dispatch.lease_loop import LEASE_LIMIT, MAX_FREE_CREDIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import Rule
-from raftsched.v1 import job_pb2, limit_pb2
+from raftsched.store.jobs.declarations import guard
+from raftsched.v1 import apply_pb2, job_pb2, limit_pb2
 
 MINUTE_MS = 60_000
 AIM_MS = 250
@@ -106,19 +107,26 @@ CASES["job_keys_replace_ready_jobs"] = partial(_send_to_used_keys, is_leased=Fal
 CASES["job_keys_cancel_leased_jobs"] = partial(_send_to_used_keys, is_leased=True)
 
 
+def _workflow_command(bench: Bench, upstreams: Sequence[Sequence[int]], every_ms: int = 0) -> command_pb2.CreateJobs:
+    create = command_pb2.CreateJobs(nodes=[f"n{number}" for number in range(len(upstreams))])
+    create.profiles.append(profile(max_attempts=1))
+    create.profiles.append(profile(max_attempts=1, dependency_rule=Rule.ALL_SUCCESS))
+    if every_ms:
+        create.schedules.add(schedule=command_pb2.Schedule(every_ms=every_ms).SerializeToString())
+    for positions in upstreams:
+        if positions:
+            create.jobs.add(profile=1, upstream_positions=positions)
+        else:
+            create.jobs.add(due_ms=bench.now_ms + every_ms, schedule=len(create.schedules))
+    return create
+
+
 def workflow(bench: Bench, upstreams: Sequence[Sequence[int]]) -> int:
     """Creates a workflow in which step `i` depends on the steps `upstreams[i]`.
 
     Returns the job id of the first step; the other steps have consecutive ids.
     """
-    create = command_pb2.CreateJobs(nodes=[f"n{number}" for number in range(len(upstreams))])
-    create.profiles.append(profile(max_attempts=1))
-    create.profiles.append(profile(max_attempts=1, dependency_rule=Rule.ALL_SUCCESS))
-    for positions in upstreams:
-        create.jobs.add(
-            profile=int(bool(positions)), due_ms=0 if positions else bench.now_ms, upstream_positions=positions
-        )
-    return bench.do(create).job_ids[0]  # type: ignore[union-attr]
+    return bench.do(_workflow_command(bench, upstreams)).job_ids[0]  # type: ignore[union-attr]
 
 
 def tree() -> list[list[int]]:
@@ -146,6 +154,23 @@ def create_dense_workflow(bench: Bench) -> int:
     bench.start_measuring()
     workflow(bench, layers())
     return sum(map(len, layers()))
+
+
+def _replace_workflow(upstreams: Sequence[Sequence[int]], bench: Bench) -> int:
+    """Applies a daily workflow, and then a successor with the same steps."""
+    declared = command_pb2.Declaration(kind=apply_pb2.RESOURCE_KIND_WORKFLOW, namespace="default", name="daily")
+    for _ in range(2):
+        bench.start_measuring()
+        ensure = command_pb2.Ensure(declaration=declared, guard=guard(bench.machine.view(), declared))
+        ensure.create.CopyFrom(_workflow_command(bench, upstreams, DAY_MS))
+        bench.do(ensure)
+        declared.id, declared.count = 1, len(upstreams)
+    bench.finish_dependency_work()
+    return len(upstreams)
+
+
+CASES["replace_workflow"] = partial(_replace_workflow, tree())
+CASES["replace_workflow_of_roots"] = partial(_replace_workflow, [[]] * limits.WORKFLOW_MAX_NODES)
 
 
 @case

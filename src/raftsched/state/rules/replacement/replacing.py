@@ -53,7 +53,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     successor_of = {
         key: successors.get(name) for name, key in _jobs_by_step_name(context, declared, declared.id).items()
     }
-    new_roots = [key for key in successors.values() if retirement.is_recurring(_row(context, key))]
+    new_jobs = dict(job_table.get_many(context.writer, successors.values()))
+    new_roots = dict.fromkeys(key for key, job_row in new_jobs.items() if retirement.is_recurring(job_row))
     ended: list[EndedSchedule] = []
     taken = set(successor_of.values())
     newest_job = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
@@ -71,7 +72,10 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             continue
         # A root's missed ticks go to its successor. New roots without a predecessor take those of the first old root,
         # so that all roots run the same ticks.
-        takers = [key for key in new_roots if key == successor or not (ended or key in taken)]
+        if ended:
+            takers = [successor] if successor and successor in new_roots else []
+        else:
+            takers = [key for key in new_roots if key == successor or key not in taken]
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
             _transfer_queue(context, job_key, job_row, takers, successor)
         ended.append(_end_recurring(context, job_key, job_row, takers, keeps_pace=keeps_pace))
@@ -85,7 +89,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         overlap_links.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
         # The links above match steps by step name. The new job's optional job name may have belonged to a step with
         # another step name, which must be linked too.
-        if job_name := rows.job_name(_row(context, job_key)):
+        if job_name := rows.job_name(new_jobs[job_key]):
             overlap_links.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
