@@ -41,7 +41,12 @@ def digest(of_scope: bytes, text: str) -> bytes:
     So keys that end in consecutive numbers share pages. With a plain hash, a commit would write one page for each key.
     """
     key = text.encode().ljust(_TAIL_BYTES, b"\xff")
-    return blake2b(of_scope + key[:-_TAIL_BYTES], digest_size=_HASH_BYTES).digest() + key[-_TAIL_BYTES:]
+    return _hashed(of_scope + key[:-_TAIL_BYTES]) + key[-_TAIL_BYTES:]
+
+
+@lru_cache(maxsize=64)
+def _hashed(prefix: bytes) -> bytes:
+    return blake2b(prefix, digest_size=_HASH_BYTES).digest()
 
 
 def pack(key_digest: bytes, sends: int, sent_ms: int, text: str) -> bytes:
