@@ -1,6 +1,6 @@
 """Compares the rate of sends with job keys to that of sends without, and checks that no row of a key remains.
 
-    python -m bench.job_keys [--sends 1000000] [--single-sends 30000] [--callers 64] [--nodes 1]
+    python -m bench.job_keys [--sends 1000000] [--single-sends 30000] [--callers 64] [--nodes 1] [--rounds 3]
 
 Each case gets a new cluster: `no_key`, `different_keys` (one for each send) and `hot_key` (one for all). The sends go
 through the Python SDK, and are due in an hour. The exit code is 1 if a share is below its aim, or a row remains.
@@ -10,6 +10,7 @@ Output fields:
 * single: --single-sends further jobs, from concurrent callers that share a client and send one job after another.
 * share: the rate as a share of that of `no_key`. cpu_share is the same for the CPU time of the client and the nodes,
   which depends less on other load.
+* median_shares: the median of each share over the rounds, which the aim applies to.
 * key_rows: in a further cluster, the rows of keys before and after a worker has run --run-jobs jobs.
 """
 
@@ -22,6 +23,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import lmdb
@@ -87,6 +89,18 @@ async def measure(cluster: Cluster, case: str, arguments: argparse.Namespace) ->
         }
 
 
+def one_round(arguments: argparse.Namespace) -> dict[str, dict[str, dict[str, Any]]]:
+    cases = {}
+    for case in KEYS:
+        with new_cluster(arguments) as cluster:
+            cases[case] = asyncio.run(measure(cluster, case, arguments))
+        for form, own in cases[case].items():
+            plain = cases["no_key"][form]
+            own["share"] = round(own["per_s"] / plain["per_s"], 2)
+            own["cpu_share"] = round(sum(plain["cpu_us_per_send"].values()) / sum(own["cpu_us_per_send"].values()), 2)
+    return cases
+
+
 def count_key_rows(cluster: Cluster) -> int:
     cluster.commit_states()
     (state,) = (path for path in environments(cluster.data_dir(1)) if "log" not in path.name)
@@ -111,25 +125,24 @@ def main() -> int:
     parser.add_argument("--single-sends", type=int, default=30_000, help="single sends, for each case")
     parser.add_argument("--callers", type=int, default=64, help="concurrent callers of the single sends (64)")
     parser.add_argument("--run-jobs", type=int, default=100_000, help="jobs that run, for the count of rows")
+    parser.add_argument("--rounds", type=int, default=3, help="how often the cases run, in turns (3)")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3, 5))
     parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
     arguments = parser.parse_args()
-    cases = {}
-    for case in KEYS:
-        with new_cluster(arguments) as cluster:
-            cases[case] = asyncio.run(measure(cluster, case, arguments))
-        for form, own in cases[case].items():
-            plain = cases["no_key"][form]
-            own["share"] = round(own["per_s"] / plain["per_s"], 2)
-            own["cpu_share"] = round(sum(plain["cpu_us_per_send"].values()) / sum(own["cpu_us_per_send"].values()), 2)
+    rounds = [one_round(arguments) for _ in range(arguments.rounds)]
+    shares = {
+        case: {form: median(one[case][form]["share"] for one in rounds) for form in forms}
+        for case, forms in rounds[0].items()
+    }
     with new_cluster(arguments) as cluster:
         key_rows = run_jobs(cluster, arguments.run_jobs)
-    lowest = min(own["share"] for forms in cases.values() for own in forms.values())
+    lowest = min(share for forms in shares.values() for share in forms.values())
     document = {
         "benchmark": "job_keys",
         **describe_run(arguments.data),
         **{name: getattr(arguments, name) for name in ("nodes", "sends", "single_sends", "callers")},
-        **cases,
+        "median_shares": shares,
+        "rounds": rounds,
         "key_rows": key_rows,
         "aims": {"share": SHARE_AIM},
         "aims_met": lowest >= SHARE_AIM and not key_rows["after"],

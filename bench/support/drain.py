@@ -282,5 +282,6 @@ def costs(jobs: int, empty: Snapshot, before: Snapshot, after: Snapshot) -> dict
             "store": round((after.store_bytes - before.store_bytes) / jobs),
         },
         "written_bytes_per_execution": written,
+        "read_bytes_per_execution": {name: round(used[name].read_bytes / jobs) for name in written},
         "commits": {name: count - before.commits.get(name, 0) for name, count in after.commits.items()},
     }

@@ -13,11 +13,12 @@ from tests.cluster.harness import Cluster
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """A process's counters: its CPU time, and the bytes that it has written to storage."""
+    """A process's counters: its CPU time, and the bytes that it has written to and read from storage."""
 
     pid: int
     cpu_s: float
     written_bytes: int
+    read_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +35,13 @@ class Snapshot:
 def read_process(pid: int) -> Reading:
     """Returns the counters of a process, including its child processes. Raises psutil.NoSuchProcess."""
     process = psutil.Process(pid)
-    cpu_s, written = 0.0, 0
+    cpu_s, written, read = 0.0, 0, 0
     for one in (process, *process.children(recursive=True)):
-        times = one.cpu_times()
+        times, disk = one.cpu_times(), one.io_counters()
         cpu_s += times.user + times.system
-        written += one.io_counters().write_bytes
-    return Reading(pid, cpu_s, written)
+        written += disk.write_bytes
+        read += disk.read_bytes
+    return Reading(pid, cpu_s, written, read)
 
 
 def environments(data_dir: Path) -> Iterable[Path]:
@@ -85,7 +87,8 @@ def used_between(before: Snapshot, after: Snapshot) -> dict[str, Reading]:
     for name, first in before.processes.items():
         last = after.processes.get(name)
         if last is not None and last.pid == first.pid:
-            used[name] = Reading(first.pid, last.cpu_s - first.cpu_s, last.written_bytes - first.written_bytes)
+            written, read = last.written_bytes - first.written_bytes, last.read_bytes - first.read_bytes
+            used[name] = Reading(first.pid, last.cpu_s - first.cpu_s, written, read)
     return used
 
 
