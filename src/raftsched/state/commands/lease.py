@@ -34,6 +34,8 @@ from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 2_000
+# What a selection costs of the command's budget, if all its executions are ended instead of leased.
+_SELECTION_ROWS = 25
 
 # A filter for executions that were taken from the ready queue. It gets their keys and rows, ends the executions that
 # may no longer start, and returns the keys and rows of the others.
@@ -62,6 +64,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
             if taken:
                 context.executions.write(_leased(context, command.session, taken))
                 return grant(context, command.session, taken)
+            context.writer.written_rows += _SELECTION_ROWS
     return nothing(context, command.session)
 
 

@@ -7,6 +7,7 @@ have to throttle all the other lanes again.
 """
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import heappop, heappush
 
@@ -34,6 +35,12 @@ class EasedLanes:
         self._ready = ready
         self._barred = barred
         self._allowance = allowance
+        # The kinds to search, by id.
+        self._kinds = {
+            number: kind
+            for number, kind in ready.kinds.items()
+            if kind.eased_count and kind not in barred and kind not in ready.searched_kinds
+        }
         self._tenants = Ring()
         # By tenant: where `open_next` last began to search, and the lane that it opened. None is available in between.
         self._opened: dict[int, tuple[int, int]] = {}
@@ -53,8 +60,11 @@ class EasedLanes:
                 is_first = other is None or order_after(position, tenant) < order_after(position, other)
                 return tenant if is_first else other
             self._tenants.remove(tenant)
-        if other is None:
-            self._ready.searched_kinds.update(kind for kind in self._ready.kinds.values() if kind not in self._barred)
+        if self._kinds:
+            self._ready.searched_kinds.update(
+                kind for kind in self._kinds.values() if kind.eased_count and kind not in self._barred
+            )
+            self._kinds = {}
         return other
 
     def open_next(self, queue: TenantQueue, position: int) -> None:
@@ -85,7 +95,10 @@ class EasedLanes:
         """
         ready, position = self._ready, start
         reached = False, start
-        unknown = ready.eased_lanes.members()
+        eased, unknown = ready.eased_lanes.members() if self._kinds else [], []
+        for number, kind in self._kinds.items():
+            first = bisect_left(eased, number << KEY_BITS)
+            unknown += eased[first : first + kind.eased_count]
         # A min-heap of the other lanes, by the order of their next tenants.
         known: list[tuple[tuple[bool, int], int]] = []
         while (unknown or known) and ready.waiting_tenants.size:

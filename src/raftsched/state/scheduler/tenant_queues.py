@@ -120,8 +120,8 @@ class TenantQueues:
         self.throttled_lanes: dict[int, Ring] = {}
         # The keys of `throttled_lanes` that may have capacity again, but have too many tenants to unthrottle at once.
         self.eased_lanes = Ring()
-        # The kinds of which a lease has found no eased lane to take, as when only throttled tenants have them. Without
-        # it, the lease loop would keep proposing leases that get nothing. No lease reads it.
+        # Kinds whose eased lanes a lease has searched in vain. Invariant: each eased lane of such a kind belongs to a
+        # throttled tenant, or its key is exhausted. Leases and `leasable` therefore ignore these lanes.
         self.searched_kinds: set[Kind] = set()
         # Caches `foreign_kinds` until a kind comes or goes.
         self._foreign: dict[HandlerSet, set[Kind]] = {}
@@ -233,12 +233,15 @@ class TenantQueues:
         """Removes executions from any position of a lane, and returns their entries. Raises ImpossibleState."""
         if (queue := self.tenants.get(tenant)) is None or lane not in queue.lanes:
             raise ImpossibleState("an execution is PENDING but not in the ready queue")
-        if tenant in self.throttled_lanes.get(lane, ()):
-            self.unthrottle_lane(queue, lane)
         queue.lanes[lane], removed = lanes.without(queue.lanes[lane], unwanted)
         kind, count = self.kinds[lane >> KEY_BITS], len(removed) // ENTRY_BYTES
         kind.count -= count
-        self._count_open(queue, kind, -count)
+        if lane in queue.open_lanes:
+            self._count_open(queue, kind, -count)
+        else:
+            kind.throttled_count -= count
+            if not queue.lanes[lane]:
+                self.unthrottle_lane(queue, lane)
         if len(queue.lanes[lane]) < lanes.FULL * ENTRY_BYTES:
             self._full.discard((queue, lane))
         if not queue.lanes[lane]:

@@ -12,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.scheduler import blocks, cursors, eased_lanes, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.call_counts import calls_of
-from tests.unit.state.support.machines import QUEUE, Node, create_command
+from tests.unit.state.support.machines import QUEUE, Node, cancel_command, create_command
 from tests.unit.state.support.workers import open_with
 
 
@@ -73,6 +73,35 @@ def few_of_the_waiting_tenants_have_the_freed_key(node: Node, size: int) -> int:
     return shared_keys_are_freed(node, 8)
 
 
+def jobs_that_wait_for_a_key_are_cancelled(node: Node, size: int) -> int:
+    add_lanes(node, size, 1)
+    node.lease(session := tenants_share_a_key(node, size))
+    node.batch(*map(cancel_command, range(2, size)))
+    return session
+
+
+def only_other_workers_can_use_the_shared_keys(node: Node, size: int) -> int:
+    keyed = partial(create_command, 6, concurrency_limit=1)
+    node.batch(*[keyed(tenants=names(size + 6)[at : at + 6], concurrency_key=f"k{at}") for at in range(size // 2)])
+    node.fire(2_000)
+    return open_with(node, "other")
+
+
+def only_tenants_at_their_limits_have_the_freed_keys(node: Node, size: int) -> int:
+    node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="*", concurrency=1, weight=1))
+    node.create(size, tenants=[f"other{name}" for name in names(size)], concurrency_key="held", concurrency_limit=1)
+    add_lanes(node, 6, size // 2)
+    node.lease(session := node.open_session())
+    return session
+
+
+def each_job_of_a_key_is_past_its_deadline(node: Node, size: int) -> int:
+    node.create(3 * size, concurrency_key="k", concurrency_limit=1, start_deadline_ms=1_000)
+    node.fire(2_000)
+    node.advance(2_000)
+    return node.open_session()
+
+
 def a_handler_is_mistyped(node: Node, size: int) -> int:
     node.create(handler="mistyped")
     node.create(size, tenants=names(size))
@@ -90,6 +119,10 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
         a_tenant_with_shared_keys_reaches_its_limit,
         a_waiting_tenant_lacks_the_shared_keys,
         few_of_the_waiting_tenants_have_the_freed_key,
+        jobs_that_wait_for_a_key_are_cancelled,
+        only_other_workers_can_use_the_shared_keys,
+        only_tenants_at_their_limits_have_the_freed_keys,
+        each_job_of_a_key_is_past_its_deadline,
         a_handler_is_mistyped,
     ],
 )
