@@ -8,7 +8,6 @@ have to throttle all the other lanes again.
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterator
 from heapq import heappop, heappush
 
 from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK
@@ -44,7 +43,15 @@ class EasedLanes:
         self._tenants = Ring()
         # By tenant: where `open_next` last began to search, and the lane that it opened. None is available in between.
         self._opened: dict[int, tuple[int, int]] = {}
-        self._further = self._search(start)
+        # The pass: where it began, and the order of the last tenant that it has tried.
+        self._start, self._reached = start, (False, start)
+        # The lanes whose next tenant it has not looked up, and a min-heap of the others by that tenant's order.
+        self._unknown: list[int] = []
+        self._known: list[tuple[tuple[bool, int], int]] = []
+        eased = ready.eased_lanes.members() if self._kinds else []
+        for number, kind in self._kinds.items():
+            first = bisect_left(eased, number << KEY_BITS)
+            self._unknown += eased[first : first + kind.eased_count]
         self._advance()
 
     def next_tenant(self, position: int, other: int | None) -> int | None:
@@ -83,43 +90,36 @@ class EasedLanes:
             self._opened[queue.tenant] = position, lane
 
     def _advance(self) -> None:
-        self._furthest = next(self._further, None)
+        self._furthest = self._search()
         if self._furthest is not None:
             self._tenants.add(self._furthest)
 
-    def _search(self, start: int) -> Iterator[int]:
-        """Yields the unthrottled tenants with an available lane, in one pass around the ring.
+    def _search(self) -> int | None:
+        """Continues the pass, and returns the next unthrottled tenant with an available lane.
 
         Trying each waiting tenant is cheap if most have such a lane. Looking up each lane's next tenant is cheap if few
         do. So it does both in step, and jumps ahead whenever it knows the next tenant of every lane.
         """
-        ready, position = self._ready, start
-        reached = False, start
-        eased, unknown = ready.eased_lanes.members() if self._kinds else [], []
-        for number, kind in self._kinds.items():
-            first = bisect_left(eased, number << KEY_BITS)
-            unknown += eased[first : first + kind.eased_count]
-        # A min-heap of the other lanes, by the order of their next tenants.
-        known: list[tuple[tuple[bool, int], int]] = []
+        ready, unknown, known = self._ready, self._unknown, self._known
         while (unknown or known) and ready.waiting_tenants.size:
             if not unknown:
                 (has_wrapped, tenant), _ = known[0]
-                reached = has_wrapped, (position := tenant - 1)
-            position = ready.waiting_tenants.after(position)
-            if order_after(start, position) <= reached:
-                return
-            reached = order_after(start, position)
-            while known and known[0][0] <= reached:
+                self._reached = has_wrapped, tenant - 1
+            tenant = ready.waiting_tenants.after(self._reached[1])
+            if order_after(self._start, tenant) <= self._reached:
+                break
+            self._reached = order_after(self._start, tenant)
+            while known and known[0][0] <= self._reached:
                 unknown.append(heappop(known)[1])
-            if self._next_available(ready.tenants[position], 0) is not None:
-                yield position
-                continue
+            if self._next_available(ready.tenants[tenant], 0) is not None:
+                return tenant
             for lane in unknown[-_LOOKUPS_PER_MISS:]:
                 if lane in ready.eased_lanes and self._check(lane):
-                    order = order_after(start, ready.throttled_lanes[lane].after(position))
-                    if order > reached:
+                    order = order_after(self._start, ready.throttled_lanes[lane].after(tenant))
+                    if order > self._reached:
                         heappush(known, (order, lane))
             del unknown[-_LOOKUPS_PER_MISS:]
+        return None
 
     def _next_available(self, queue: TenantQueue, position: int) -> int | None:
         """Returns the tenant's first available lane after `position`: a leapfrog join of its lanes with the eased."""

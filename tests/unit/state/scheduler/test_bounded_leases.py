@@ -1,5 +1,6 @@
 """The cost of a lease follows what it takes, not the number of lanes or blocks that wait."""
 
+import gc
 import random
 from collections.abc import Callable
 from contextlib import closing
@@ -137,6 +138,16 @@ def test_a_lease_costs_the_same_with_ten_times_the_lanes(
         with closing(node.machine):
             calls.append(calls_of(partial(node.lease, session, 11)))
     assert calls[1] < 1.2 * calls[0], calls
+
+
+def test_a_lease_frees_its_search_without_the_garbage_collector(node: Node) -> None:
+    session = shared_keys_are_freed(node, 50)
+    gc.disable()
+    try:
+        assert node.lease(session, 1).executions
+        assert not [one for one in gc.get_objects(0) if type(one) is eased_lanes.EasedLanes]
+    finally:
+        gc.enable()
 
 
 def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
