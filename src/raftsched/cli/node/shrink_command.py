@@ -41,4 +41,5 @@ def shrink(data_dir: Path, as_json: bool) -> None:
     if as_json:
         print_json(shrunk._asdict())
     else:
-        click.echo(f"The state took {shrunk.before_bytes >> 20:,} MiB, and now takes {shrunk.after_bytes >> 20:,} MiB.")
+        before_mib, after_mib = shrunk.before_bytes / 2**20, shrunk.after_bytes / 2**20
+        click.echo(f"The state took {before_mib:,.2f} MiB, and now takes {after_mib:,.2f} MiB.")
