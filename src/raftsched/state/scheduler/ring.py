@@ -44,9 +44,11 @@ class Ring:
         if not self._chunks:
             return self._last[bisect_right(self._last, position) % self.size]
         at = bisect_right(self._bounds, position)
-        for chunk in (*self._chunks[at : at + 2], self._last):
-            if chunk and position < chunk[-1]:
-                return chunk[bisect_right(chunk, position)]
+        if at < len(self._chunks) and self._chunks[at][-1] <= position:
+            at += 1
+        chunk = self._chunks[at] if at < len(self._chunks) else self._last
+        if chunk and position < chunk[-1]:
+            return chunk[bisect_right(chunk, position)]
         return self._chunks[0][0]
 
     def add(self, number: int) -> None:
