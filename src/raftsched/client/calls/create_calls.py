@@ -34,6 +34,9 @@ from raftsched.v1 import job_pb2
 
 # While `create_many` reads specs, it yields to the event loop at this interval.
 _YIELD_INTERVAL_S = 0.001
+# A request passes through several tasks before it is sent. It gets this many turns of the event loop at once, because
+# the cluster would otherwise idle for one interval at each.
+_TURNS_TO_SEND = 8
 
 
 class CreateCalls(ClientPart):
@@ -187,6 +190,8 @@ class BatchSender:
                 await self._create(batch)
             else:
                 self._in_flight = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
+                for _ in range(_TURNS_TO_SEND):
+                    await asyncio.sleep(0)
 
     async def wait(self) -> list[int]:
         """Waits for the batch in flight, and returns the ids of all jobs so far. Raises that batch's error."""
