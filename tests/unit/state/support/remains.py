@@ -86,12 +86,20 @@ class _Ending(Node):
         for session in [*self.machine.sessions]:
             self._must(command_pb2.CloseSession(session=session))
         self._run_until_idle()
+        spared = []
         # Downstream jobs come first, because the end of an upstream may start them.
         # Children come last, because their parents need them.
         for job in sorted(self._jobs(), key=lambda job: job if families.range_of(self.machine.view(), job) else -job):
             if deletes:
                 self._delete(job)
-            elif not self._is_dead_step(job):
+            elif self._is_dead_step(job):
+                spared.append(job)
+            else:
+                self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
+        # A cancelled upstream counts as skipped even if it had failed upstream itself, which may start a spared step.
+        for job in sorted(spared):
+            self._run_until_idle()
+            if self.job(job).state == rows.JOB_FIRED:
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
         self._cancel_started_steps()
         for key, _ in self.table("dead_letters") if not deletes else ():
