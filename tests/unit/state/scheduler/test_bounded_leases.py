@@ -127,16 +127,19 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
         a_handler_is_mistyped,
     ],
 )
+@pytest.mark.parametrize("limit", [5, 11])
 def test_a_lease_costs_the_same_with_ten_times_the_lanes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int], limit: int
 ) -> None:
+    # Both bounds must lie below the smaller size, because the cost rises up to them.
     monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 20)
+    monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 8)
     calls = []
     for size in (50, 500):
         node = Node(tmp_path / str(size))
         session = prepare(node, size)
         with closing(node.machine):
-            calls.append(calls_of(partial(node.lease, session, 11)))
+            calls.append(calls_of(partial(node.lease, session, limit)))
     assert calls[1] < 1.2 * calls[0], calls
 
 
