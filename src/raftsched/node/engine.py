@@ -102,9 +102,9 @@ class Engine:
         self._notes = PeerNotes(config.node_id, config.http.url, self.clock.monotonic())
         # The hash from this node's last verification, which its reports carry.
         self._verified: report_pb2.Verified | None = None
-        # The role and the leader at the last step, for detecting changes, and the last time at which a leader was
-        # known.
-        self._was_leader = False
+        # For detecting changes: the last term that this node has led, and the leader at the last step. Then the last
+        # time at which a leader was known.
+        self._led_term = 0
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
         config.data_dir.mkdir(parents=True, exist_ok=True)
@@ -269,7 +269,10 @@ class Engine:
         return self.replica.leader_id is None and self._leaderless_since_s < since_s
 
     def _on_report(self, node_id: int, data: bytes) -> None:
-        """Handles a peer's serialized NodeReport: its applied index, digest, clock, disk and worker credit."""
+        """Handles a peer's serialized NodeReport: its applied index, digest, clock, disk and worker credit.
+
+        It may run while an entry is half applied (see `Replica`), and so reads only the machine's plain attributes.
+        """
         report = report_pb2.NodeReport.FromString(data)
         self._notes.reported(node_id, report, self.clock.monotonic())
         if node_id not in self.replica.membership.voters:
@@ -369,10 +372,10 @@ class Engine:
             self._divergence.restarted_from_snapshot()
 
     def _sync_leadership(self) -> None:
-        is_leader, leader = self.replica.is_leader, self.replica.leader_id
-        if is_leader and not self._was_leader:
-            self._duties.lead(self.replica.term)
-        self._was_leader = is_leader
+        leader = self.replica.leader_id
+        if self.replica.is_leader and self.replica.term != self._led_term:
+            self._led_term = self.replica.term
+            self._duties.lead(self._led_term)
         if leader is not None:
             self._leaderless_since_s = self.clock.monotonic()
         if leader != self._leader_seen:

@@ -38,6 +38,8 @@ class RaftConfig:
     commit_notice_ms: int = 10
     # A leader steps down after this long without responses from a majority (etcd's CheckQuorum).
     leader_fallback_ms: int = 2_000
+    # While an entry is being applied, messages are exchanged this often.
+    apply_slice_ms: int = 100
 
     # The size limits of a log entry. Operations estimate the cost of applying it, such as the number of jobs that it
     # creates. Bytes measure the cost for disk and network.
@@ -95,6 +97,7 @@ class RaftConfig:
         if self.leader_fallback_ms < self.election_timeout_max_ms:
             raise InvalidField("must be at least the longest election timeout", field="leader_fallback_ms")
         for name in (
+            "apply_slice_ms",
             "entry_max_ops",
             "entry_max_bytes",
             "command_max_bytes",

@@ -38,6 +38,10 @@ class StateMachine(Protocol):
         """Applies a serialized internal.v1.Entry, or b"" for a no-op. Any error that it raises is fatal."""
         ...
 
+    def set_preemption(self, preempt: Callable[[], None]) -> None:
+        """Sets a function that `apply_entry` calls at short intervals. Other methods may call it too."""
+        ...
+
     def commit(self) -> None:
         """Makes the applied entries durable and visible to readers. A power loss can undo only the latest commit."""
         ...
@@ -157,6 +161,9 @@ class PeerTransport(Transport):  # type: ignore[misc]
     def send_report(self, peer: int) -> bool:
         """Queues a message that carries only the report from `report_for`. Returns the result of `send`."""
         return self.send(PeerNode(peer), peer_pb2.PeerMessage())
+
+    def wait(self, at_most_s: float) -> None:
+        """Waits up to `at_most_s` for messages, and delivers those that have arrived."""
 
     def flush(self) -> None:
         """Writes the queued messages to the network."""

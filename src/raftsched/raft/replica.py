@@ -7,6 +7,7 @@ acknowledgements (replication.py), and commits it. `_apply_one` then applies it.
 
 import itertools
 import logging
+import math
 import random
 from collections.abc import Callable
 
@@ -51,6 +52,9 @@ class Replica:
     Invariant: entries are applied in order, and only once they are both committed and on this node's disk. So after a
     crash the state is never ahead of the log, unless a snapshot was being installed.
 
+    An entry that takes long to apply is *preempted* after each time slice, so that heartbeats and replication continue.
+    Invariant: the entry is half applied then, so nothing reads, commits or replaces the state during a preemption.
+
     Invariant: once `fatal` is set, the replica does no more work. `tick` and `receive` raise fatal errors, such as a
     corrupt disk, an entry that cannot be applied, or a broken invariant. Every later `tick` raises the error again, and
     the node must stop.
@@ -83,6 +87,11 @@ class Replica:
         self.seen_commit_index = 0
         # On a follower: whether the leader could commit entries, according to its last AppendEntries.
         self._leader_has_quorum = True
+        # When the time slice of the entry that is being applied ends. Infinite exactly while none is being applied.
+        self._slice_end_s = math.inf
+        # Whether the current tick has preempted an entry, and the error that a preemption has met.
+        self._has_preempted = False
+        self._preemption_error: Exception | None = None
         self._config, self._log, self._machine, self._clock = config, log, machine, clock
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
@@ -112,6 +121,7 @@ class Replica:
         transport.setOnNodeConnectedCallback(self._on_connected)
         transport.setOnNodeDisconnectedCallback(self._on_disconnected)
         transport.on_refused = self._on_refused
+        machine.set_preemption(self._preempt_if_due)
         self._roster.load(machine, log)
 
     # --- commands -----------------------------------------------------------------------------------------------------
@@ -381,7 +391,9 @@ class Replica:
             self.seen_commit_index = max(self.seen_commit_index, message.append.commit_index)
             self._leader_has_quorum = not message.append.lacks_quorum
         if message.HasField("snapshot_chunk"):
-            self._consensus.receive(peer, wire.serialized(term, (peer, message.snapshot_chunk)), LEADER_CONTACT)
+            # A chunk may complete a snapshot, so it is dropped during a preemption. The leader sends it again.
+            chunk = (peer, message.snapshot_chunk) if self._slice_end_s == math.inf else None
+            self._consensus.receive(peer, wire.serialized(term, chunk), LEADER_CONTACT)
         elif self._snapshots.is_needed:
             self._consensus.receive(peer, wire.serialized(term, None), LEADER_CONTACT)
             self._replication.refuse(peer, message.append, needs_snapshot=True)
@@ -404,9 +416,22 @@ class Replica:
             raise
 
     def _tick(self) -> float:
-        now_s, log = self._clock.monotonic(), self._log
-        log.poll()
+        now_s, self._has_preempted = self._clock.monotonic(), False
+        self._log.poll()
         self._background.poll()
+        has_committed = self._replicate(now_s)
+        is_idle = not (self._apply_one() and self._can_apply())
+        self._commits.step(self._clock.monotonic(), is_idle=is_idle)
+        self._snapshots.compact_log()
+        self._reads.barriers.applied(self._machine.applied_index)
+        self._changes.finish(now_s)
+        self._transport.flush()
+        # A preemption may have consumed a wake-up that was meant for the next tick.
+        return 0.0 if has_committed or not is_idle or self._has_preempted else self._seconds_to_wait()
+
+    def _replicate(self, now_s: float) -> bool:
+        """Does the part of a tick that does not touch the state. Returns whether its flush has committed an entry."""
+        log = self._log
         self._wire.release_flushed()
         self._recovery.step(now_s)
         self._changes.send_requests(now_s)
@@ -426,13 +451,7 @@ class Replica:
         self._wire.flush_log()
         has_committed = log.durable_index > durable_index and self.is_leader and self._tick_consensus(now_s)
         self._transport.flush()
-        is_idle = not (self._apply_one() and self._can_apply())
-        self._commits.step(self._clock.monotonic(), is_idle=is_idle)
-        self._snapshots.compact_log()
-        self._reads.barriers.applied(self._machine.applied_index)
-        self._changes.finish(now_s)
-        self._transport.flush()
-        return 0.0 if has_committed or not is_idle else self._seconds_to_wait()
+        return has_committed
 
     def _tick_consensus(self, now_s: float) -> bool:
         """Ticks the library if it has work. Returns whether this node, as the leader, advanced the commit index."""
@@ -479,13 +498,35 @@ class Replica:
         kind = command[:1]
         if kind not in (REGULAR, NO_OP, MEMBERSHIP, LEVEL):
             raise ImpossibleState(f"entry {index} is of a kind that this version does not know: {kind.hex()}")
+        self._begin_slice()
         effects = self._machine.apply_entry(index, term, b"" if kind == NO_OP else command[1:])
+        self._slice_end_s = math.inf
+        if self._preemption_error is not None:
+            raise self._preemption_error
         if kind == MEMBERSHIP:
             self._roster.applied(index)
         self._recovery.on_applied(command)
         self._commits.applied(self._clock.monotonic())
         self._on_effects(effects)
         return True
+
+    def _begin_slice(self) -> None:
+        self._slice_end_s = self._clock.monotonic() + self._config.apply_slice_ms / 1000
+
+    def _preempt_if_due(self) -> None:
+        """Exchanges messages with the peers if the time slice is over. The state machine calls it, and often."""
+        if self._clock.monotonic() < self._slice_end_s or self.fatal is not None:
+            return
+        self._has_preempted = True
+        try:
+            self._transport.wait(0.0)
+            self._log.poll()
+            self._replicate(self._clock.monotonic())
+        except Exception as error:  # noqa: BLE001 - `_apply_one` raises it
+            # The state machine could mistake the error for its own, and reject a command that other replicas accept.
+            self._fail(error)
+            self._preemption_error = error
+        self._begin_slice()
 
     def _seconds_to_wait(self) -> float:
         now_s = self._clock.monotonic()

@@ -143,6 +143,10 @@ class Machine:
 
     # --- changing ---
 
+    def set_preemption(self, preempt: Callable[[], None]) -> None:
+        """Has `preempt` called at each access to the store. It runs amid commands, so it must not touch the state."""
+        self._store.preempt = preempt
+
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
         """Applies the next log entry, and returns its effects. An empty `entry` has no commands.
 

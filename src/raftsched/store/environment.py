@@ -274,6 +274,9 @@ class Store:
         self._durable = durable
         # The open write transaction, which spans many log entries; None until the first write after a commit.
         self._write: lmdb.Transaction[bytes] | None = None
+        # Called at each use of `write`, so that a long run of reads and writes can be interrupted for urgent work. It
+        # must neither use `write` nor raise.
+        self.preempt: Callable[[], None] = lambda: None
         # An ordered set of callbacks that each write the buffered changes of many commands, once, before the commit.
         self.deferred: dict[Callable[[], None], None] = {}
         # The write transaction's caches of decoded rows (`Reads.shared`). Code that writes a table must also update
@@ -304,6 +307,7 @@ class Store:
     @property
     def write(self) -> lmdb.Transaction[bytes]:
         """The open write transaction. One is begun if there is none."""
+        self.preempt()
         if self._write is None:
             self._write = self._env.begin(write=True)
         return self._write

@@ -58,6 +58,8 @@ class Chaos:
                 cluster.network.delay_s = (0.001, rng.uniform(0.002, 0.3))
             case "disks":
                 cluster.flush_s = (0.0002, rng.choice((0.003, 0.3, 0.3)))
+            case "long entries":
+                cluster.next_apply_s = {number: rng.choice((0.0, 0.3, 3.0)) for number in numbers}
             case "leader" if (leader := cluster.leader()) is not None:
                 leader.live.transfer_leadership(None) if rng.random() < 0.5 else self.crash(leader.number)
         for node in cluster.nodes.values():
@@ -97,6 +99,7 @@ class Chaos:
         cluster.network.loss = 0.0
         cluster.network.delay_s = (0.0002, 0.002)
         cluster.flush_s = (0.0002, 0.003)
+        cluster.next_apply_s.clear()
         for number, node in cluster.nodes.items():
             if not node.is_up:
                 cluster.start(number)

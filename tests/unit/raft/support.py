@@ -97,7 +97,13 @@ class ChainMachine:
         self.history: list[tuple[int, int, bytes]] = []
         self.dirty_ops = self.dirty_executions = 0
         self.fail_at: int | None = None
+        # Called in the middle of each entry, while `is_applying` is set.
+        self.while_applying: Callable[[], None] = lambda: None
+        self.is_applying = False
         self._load()
+
+    def set_preemption(self, preempt: Callable[[], None]) -> None:
+        self.preempt = preempt
 
     def _load(self) -> None:
         state = json.loads(self.path.read_text()) if self.path.exists() else {}
@@ -125,6 +131,10 @@ class ChainMachine:
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
         if index == self.fail_at:
             raise ImpossibleState(f"entry {index} cannot be")
+        assert not self.is_applying
+        self.is_applying = True
+        self.while_applying()
+        self.is_applying = False
         assert index == self.applied_index + 1
         assert term >= self.applied_term
         self.applied_index, self.applied_term = index, term
@@ -142,6 +152,7 @@ class ChainMachine:
         return Effects()
 
     def commit(self) -> None:
+        assert not self.is_applying
         if self.path.exists():
             shutil.copyfile(self.path, self.path.with_suffix(".before"))
         self._write(self._dump())
@@ -166,6 +177,7 @@ class ChainMachine:
         return state.get("index", 0), state.get("term", 0), state.get("chain", "").encode()
 
     def install_snapshot(self, path: Path) -> None:
+        assert not self.is_applying
         try:
             json.loads(path.read_text())
         except ValueError as error:
@@ -294,6 +306,8 @@ class SimCluster:
         self.network.now = lambda: self.now_s
         self.network.deliver = self._deliver
         self.flush_s = (0.0002, 0.003)
+        # How long the next entry that a node applies will take at least, by node. Other entries take no time.
+        self.next_apply_s: dict[int, float] = {}
         self.leaders: dict[int, int] = {}
         # The term and digest of every entry that any node has applied, by index. All nodes must agree on them.
         self.applied: dict[int, tuple[int, bytes]] = {}
@@ -330,6 +344,7 @@ class SimCluster:
                 self.now_s + self.rng.uniform(*self.flush_s), lambda: self._work(node, life, background)
             )
         node.machine = ChainMachine(node.directory / "state.json")
+        node.machine.while_applying = lambda: self._take_time(node)
         node.log = RaftLog(node.directory / "log", background=node.background, cache_bytes=2_000)
         node.transport = MemoryTransport(self.network, number)
         node.replica = Replica(
@@ -411,8 +426,23 @@ class SimCluster:
             call()
             if condition():
                 return True
-        self.now_s = end_s
+        self.now_s = max(self.now_s, end_s)
         return condition()
+
+    def _take_time(self, node: SimNode) -> None:
+        """Runs the cluster while the node is in the middle of an entry."""
+        if seconds := self.next_apply_s.pop(node.number, 0.0):
+            self._offer_preemption(node)
+            self.run(seconds)
+            node.clock.now_s = self.now_s
+
+    def _offer_preemption(self, node: SimNode) -> None:
+        assert node.machine is not None
+        if node.machine.is_applying:
+            node.clock.now_s = self.now_s
+            node.machine.preempt()
+            self._check(node, len(node.machine.history))
+            self._at(self.now_s + 0.02, lambda: self._offer_preemption(node))
 
     def _deliver(self, source: int, to: int, data: bytes) -> None:
         node = self.nodes[to]
@@ -427,9 +457,9 @@ class SimCluster:
             self._at(self.now_s, lambda: self._tick(node, life))
 
     def _tick(self, node: SimNode, life: int) -> None:
-        if node.lives != life:
-            return
         assert node.machine is not None
+        if node.lives != life or node.machine.is_applying:
+            return
         node.clock.now_s = self.now_s
         before = len(node.machine.history)
         wait_s = node.live.tick()

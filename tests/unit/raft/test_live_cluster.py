@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import shutil
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -165,3 +166,24 @@ async def test_a_node_of_another_cluster_is_refused_and_both_say_why(
     finally:
         await ours.stop()
         await theirs.stop()
+
+
+async def test_a_leader_replicates_further_entries_while_it_applies_a_long_one(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        await result(leader.propose())
+        may_finish = threading.Event()
+
+        def take_long() -> None:
+            while not may_finish.wait(0.01):
+                leader.machine.preempt()
+
+        term, leader.machine.while_applying = leader.replica.term, take_long
+        long = leader.propose()
+        try:
+            await eventually(lambda: leader.machine.is_applying)
+            await result(cluster.nodes[cluster.other_than(leader)].propose())
+            assert (leader.replica.term, long.done()) == (term, False)
+        finally:
+            may_finish.set()
+        await cluster.agreed()

@@ -16,6 +16,7 @@ FAULTS = {
     # These faults combine slow disks with the loss of unflushed writes.
     "disks": ("power", "power", "power", "disks", "crash", "start"),
     "network": ("split", "split", "heal", "heal", "lossy", "slow", "leader"),
+    "long entries": ("long entries", "long entries", "split", "heal", "lossy", "leader", "start", "wipe"),
 }  # fmt: skip
 
 
