@@ -33,6 +33,8 @@ _AWAITING_TICKS = struct.Struct(">IQ")
 _PAIR = struct.Struct(">QQ")
 _DEAD_LETTER = struct.Struct(">IQQ")
 _DEADLINE = struct.Struct(">BQQQ")
+# Copying a hash is faster than creating one.
+_EMPTY_DIGEST = hashlib.blake2b(digest_size=32)
 
 pack_id = _ID.pack
 pack_small_id = _SMALL_ID.pack
@@ -157,6 +159,10 @@ def unpack_deadline(key: bytes) -> tuple[int, int, int, int]:
 # difference of two numbers therefore counts all ticks from one to the other.
 def tick(schedule: int, tick_ms: int) -> bytes:
     return _TICK.pack(schedule, tick_ms)
+
+
+def tick_each(schedules: Iterable[int], ticks_ms: Iterable[int]) -> list[bytes]:
+    return list(map(_TICK.pack, schedules, ticks_ms))
 
 
 def unpack_tick(key: bytes) -> tuple[int, int]:
@@ -287,10 +293,9 @@ def unfinished(job_key: bytes, execution_key: bytes) -> bytes:
 # A text that may be too long for a key is stored under its hash.
 def digest_key(parts: Iterable[bytes]) -> bytes:
     """Returns a 32-byte hash of byte strings. Each is prefixed with its length, so their boundaries affect the hash."""
-    hashed = hashlib.blake2b(digest_size=32)
+    hashed = _EMPTY_DIGEST.copy()
     for part in parts:
-        hashed.update(_SMALL_ID.pack(len(part)))
-        hashed.update(part)
+        hashed.update(_SMALL_ID.pack(len(part)) + part)
     return hashed.digest()
 
 

@@ -262,10 +262,10 @@ def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
     return b"".join(parts)
 
 
-def pack_labels(key: bytes, values: Iterable[bytes]) -> list[bytes]:
+def pack_labels(key: bytes, values: list[bytes]) -> list[bytes]:
     """Packs one label for many jobs: returns the stored form of `key` with each of the `values`."""
-    head, pack_length = bytes((len(key),)) + key, TEXT_LENGTH.pack
-    return [head + pack_length(len(value)) + value for value in values]
+    heads = {size: bytes((len(key),)) + key + TEXT_LENGTH.pack(size) for size in set(map(len, values))}
+    return [heads[len(value)] + value for value in values]
 
 
 @dataclass(frozen=True, slots=True)

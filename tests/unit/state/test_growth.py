@@ -82,9 +82,7 @@ def test_outdated_schedules_are_found_at_the_same_cost_however_many_there_are(no
         for number in range(first, last + 1):
             node.machine._context.catalog.intern_schedule(command_pb2.Schedule(every_ms=number).SerializeToString())
             node.machine._context.catalog.marks.note_reference_dropped()
-            rules.write(
-                Schedule(Number(number), command_pb2.Schedule(), 0, 0), meta_rows.TickTableRow(False, 0, "2026a")
-            )
+            rules.write(Schedule(Number(number), b""), meta_rows.TickTableRow(False, 0, "2026a"))
         calls.append(calls_of(lambda: rules.outdated("2026b", 8)))
     assert calls[0] == calls[1], calls
 

@@ -48,8 +48,8 @@ def packed_command(
 ) -> command_pb2.Command | None:
     """Returns the command for a batch, or None if the caller must fall back to `create_jobs_command`.
 
-    That is the case if a job has dependencies or an `H` in its cron expression (a value derived from the job's name),
-    or if the batch is invalid. The job-by-job conversion then reports the first error.
+    That is the case if a job has dependencies, or if the batch is invalid. The job-by-job conversion then reports the
+    first error.
     """
     builder = _PackedBuilder(now_ms, find)
     try:
@@ -86,7 +86,9 @@ class _PackedBuilder(CommandBuilder):
         _clear(
             jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys, cron=crons
         )
-        rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), crons, strict=True)]
+        hashed = {cron for cron in set(crons) if is_hashed_cron(job_pb2.Cron.FromString(cron))}
+        seeds = [name if cron in hashed else None for name, cron in zip(names, crons, strict=True)]
+        rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), crons, seeds, strict=True)]
         placed = {rest: self._place_rest(*rest) for rest in dict.fromkeys(rests)}
         if self._job_keys:
             policies = {rest: job_keys.checked_policy(_whole_job(*rest)) for rest in placed}
@@ -142,9 +144,11 @@ class _PackedBuilder(CommandBuilder):
         return counts, prints
 
     def _place_rest(
-        self, rest: bytes, has_concurrency_key: bool, cron: bytes
+        self, rest: bytes, has_concurrency_key: bool, cron: bytes, seed: str | None
     ) -> tuple[ProfileTemplate, int, int, int, bool]:
         """Validates a job's rest, and its serialized cron schedule if it has one.
+
+        `seed` is the job's name if the schedule has a hashed field (`H`), whose value depends on it, and else None.
 
         Returns its profile template, its schedule's index in the command, the run or start time as requested (for the
         fingerprint), its due time, and whether it has a `delay`.
@@ -155,13 +159,13 @@ class _PackedBuilder(CommandBuilder):
         stop_if_abandoned()
         kind, schedule, emptied = ("cron", cron, rest + _EMPTY_CRON) if cron else _split_schedule(rest)
         template, namespace = _template_without_schedule(emptied, has_concurrency_key)
-        if template is None:
-            template, times = self._template_and_times(_whole_job(rest, has_concurrency_key, cron))
+        if template is None or seed is not None:
+            template, times = self._template_and_times(_whole_job(rest, has_concurrency_key, cron, seed))
         elif (asked := (kind, schedule, namespace)) in self._by_schedule:
             times = self._by_schedule[asked]
         else:
             times = self._add_simple_cron(cron) or self._times(
-                _whole_job(rest, has_concurrency_key, cron), delays.NO_BOUNDS
+                _whole_job(rest, has_concurrency_key, cron, seed), delays.NO_BOUNDS
             )
             self._by_schedule[asked] = times
         return template, *times, kind == "delay"
@@ -188,12 +192,11 @@ def _split_schedule(rest: bytes) -> tuple[str, bytes, bytes]:
     return kind, schedule, parts.SerializeToString()
 
 
-def _whole_job(rest: bytes, has_concurrency_key: bool, cron: bytes) -> job_pb2.Job:
+def _whole_job(rest: bytes, has_concurrency_key: bool, cron: bytes, name: str | None) -> job_pb2.Job:
     """Returns a job with the settings and the schedule."""
     job = _parse_strictly(rest + JobParts(cron=cron).SerializeToString() if cron else rest, has_concurrency_key)
-    if cron and is_hashed_cron(job.cron):
-        # The value of a hashed cron field depends on the job's name, which is not part of the rest.
-        raise _NeedsPlainPathError
+    if name:
+        job.name = name
     return job
 
 

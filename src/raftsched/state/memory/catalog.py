@@ -6,7 +6,6 @@ state/commands/sweep.py removes the interned rows that nothing refers to any mor
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -32,15 +31,22 @@ CACHE_ENTRIES = 50_000
 MOST_INTERNED = (1 << 32) - (1 << 24)
 
 
-@dataclass(slots=True)
 class Schedule:
     """An interned schedule. It is a cron schedule if `every_ms` is 0, and an interval otherwise."""
 
-    id: int
-    message: command_pb2.Schedule
-    every_ms: int
-    # An interval has no tick at or after this time. 0 means that it has no end.
-    end_ms: int
+    __slots__ = ("_serialized", "end_ms", "every_ms", "has_calendars", "id")
+
+    def __init__(self, number: int, serialized: bytes) -> None:
+        self.id, self._serialized = number, serialized
+        message = self.message
+        self.every_ms, self.has_calendars = message.every_ms, bool(message.calendars)
+        # An interval has no tick at or after this time. 0 means that it has no end.
+        self.end_ms = message.end_ms
+
+    @property
+    def message(self) -> command_pb2.Schedule:
+        """Decoded at each use, because a message takes ten times the memory of its bytes."""
+        return command_pb2.Schedule.FromString(self._serialized)
 
 
 def read_namespace(reader: Reader, name: tuple[int, int]) -> str:
@@ -113,9 +119,7 @@ class Catalog(ProfileCache):
             value = self._writer.get(self._tables.schedules, key)
             if value is None:
                 return None
-            message = command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :])
-            schedule = Schedule(keys.unpack_small_id(key), message, message.every_ms, message.end_ms)
-            self._schedules[key] = schedule
+            schedule = self._schedules[key] = Schedule(keys.unpack_small_id(key), value[rows.SCHEDULE.size :])
         return schedule
 
     def queue_name(self, queue: int) -> str:
@@ -231,10 +235,7 @@ class Catalog(ProfileCache):
         new, schedule_keys = contents.values(), [*map(keys.pack_small_id, numbers)]
         writer.put_each(self._tables.schedule_ids, [*contents], schedule_keys)
         writer.put_each(self._tables.schedules, schedule_keys, [rows.SCHEDULE.pack(users[one]) + one for one in new])
-        return {
-            serialized: Schedule(number, message, message.every_ms, message.end_ms)
-            for serialized, number, message in zip(new, numbers, map(command_pb2.Schedule.FromString, new), strict=True)
-        }
+        return dict(zip(new, map(Schedule, numbers, new), strict=True))
 
     def is_shared(self, queue: int) -> bool:
         """Whether a queue may have had jobs of more than one lane.

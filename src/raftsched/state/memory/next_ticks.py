@@ -3,6 +3,7 @@
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.memory.catalog import Schedule
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.id_cache import IdCache
@@ -24,9 +25,9 @@ class NextTicks:
         # Intervals that have not entered the cache yet, by schedule. Adding them one by one would be slow.
         self._new: dict[int, tuple[int, int]] = {}
 
-    def remember(self, schedule: int, message: command_pb2.Schedule) -> None:
+    def remember(self, schedule: Schedule) -> None:
         """Caches a schedule that is decoded anyway, so that firing need not decode it."""
-        self._new[schedule] = _interval(message)
+        self._new[schedule.id] = _interval(schedule)
         if len(self._new) >= _CACHED_AT_ONCE:
             self.update_cache()
 
@@ -80,5 +81,5 @@ class NextTicks:
         return arrays.ints(found).take(is_first.cumsum() - 1)
 
 
-def _interval(message: command_pb2.Schedule) -> tuple[int, int]:
-    return message.every_ms, message.end_ms - 1 if message.end_ms else keys.MAX_MS
+def _interval(schedule: Schedule | command_pb2.Schedule) -> tuple[int, int]:
+    return schedule.every_ms, schedule.end_ms - 1 if schedule.end_ms else keys.MAX_MS

@@ -51,7 +51,7 @@ class TickTableVersions:
 
     def used(self, schedule: Schedule, row: meta_rows.TickTableRow | None = None) -> None:
         """Starts tracking a schedule that a job now uses, with the versions of its table, if known in `row`."""
-        for key in calendar_keys(schedule):
+        for key in calendar_keys(schedule) if schedule.has_calendars else ():
             self._users.setdefault(key, set()).add(schedule.id)
         self._note(schedule, row or self.of(schedule.id))
 
@@ -100,7 +100,7 @@ class TickTableVersions:
         self._forget_database(schedule.id)
         self._database[schedule.id] = row.time_zone_database
         self._by_database.setdefault(row.time_zone_database, {})[schedule.id] = None
-        if schedule.message.calendars and self.calendars_version(schedule) != row.calendars_version:
+        if schedule.has_calendars and self.calendars_version(schedule) != row.calendars_version:
             self._behind_calendars[schedule.id] = None
         else:
             self._behind_calendars.pop(schedule.id, None)

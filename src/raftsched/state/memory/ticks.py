@@ -92,7 +92,7 @@ class TickTables:
             if rows.SCHEDULE.unpack_from(value)[0]:
                 schedule = catalog.schedule(key)
                 self.rules.used(schedule)
-                self.next_ticks.remember(schedule.id, schedule.message)
+                self.next_ticks.remember(schedule)
                 self._plan_extension(schedule)
 
     def needs(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
@@ -146,7 +146,7 @@ class TickTables:
             self.rules.unused(schedule)
         elif before == 0:
             self.rules.used(schedule)
-            self.next_ticks.remember(schedule.id, schedule.message)
+            self.next_ticks.remember(schedule)
         return int(before)
 
     def begin(self, tables: list[tuple[Schedule, list[int], meta_rows.TickTableRow]]) -> None:
@@ -154,23 +154,25 @@ class TickTables:
 
         It takes the place of `use` and `replace`, and is faster because a new schedule has no old rows to read.
         """
-        tick_keys: list[bytes] = []
+        owners: list[int] = []
+        all_ticks_ms: list[int] = []
         numbers: list[bytes] = []
         from_one = id_columns.pack_id_range(1, max(len(ticks_ms) for _, ticks_ms, _ in tables))
         versions = {}
         for schedule, ticks_ms, rules in tables:
-            self.next_ticks.remember(schedule.id, schedule.message)
+            self.next_ticks.remember(schedule)
             self.rules.used(schedule, None if schedule.every_ms else rules)
             if schedule.every_ms:
                 continue
             versions[meta_keys.meta_tick_table(schedule.id)] = rules.pack()
-            tick_keys += [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms]
+            owners += [schedule.id] * len(ticks_ms)
+            all_ticks_ms += ticks_ms
             numbers += from_one[: len(ticks_ms)]
             if not rules.is_final:
                 *_, last_but_one_ms, last_ms = 0, 0, *ticks_ms
                 self._plan_at(schedule.id, _runs_low_ms(last_but_one_ms, last_ms))
         self._writer.put_each(self._tables.meta, [*versions], [*versions.values()])
-        self._writer.put_many(self._tables.ticks, tick_keys, numbers, append=True)
+        self._writer.put_many(self._tables.ticks, keys.tick_each(owners, all_ticks_ms), numbers, append=True)
 
     def early_ms(self, schedule: int) -> int:
         """Returns the most by which jitter makes any current or former job of the schedule due before its tick.
@@ -232,7 +234,7 @@ class TickTables:
         """Takes a table that was unused back into use, if it agrees with these new ticks. Returns whether it did."""
         stored = self.rules.of(schedule.id)
         # For a while after a calendar's change, a table has the new version but some ticks of the old one.
-        if schedule.message.calendars or stored.time_zone_database != rules.time_zone_database:
+        if schedule.has_calendars or stored.time_zone_database != rules.time_zone_database:
             return False
         coming = [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms if tick_ms > now_ms]
         cursor = self._writer.cursor(self._tables.ticks)

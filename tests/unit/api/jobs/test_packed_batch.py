@@ -47,7 +47,7 @@ def any_job(rng: random.Random) -> job_pb2.Job:
         {},
         {"run_at": {"seconds": START_MS // 1000 + rng.randint(-2, 2), "nanos": rng.randrange(2)}},
         {"delay": span * rng.randrange(2)},
-        {"cron": {"expression": f"{rng.randrange(2)} 0 1 * *"}},
+        {"cron": {"expression": f"{rng.choice('01H~')} 0 1 * *"}},
         {"interval": {"every": span}, "start_delay": rng.choice([None, span])},
     ]
     return job(
@@ -132,8 +132,10 @@ def test_a_cron_schedule_of_an_earlier_batch_costs_few_calls() -> None:
 
 def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
     jobs = [job(name=f"n{number}", run_at=None, cron={"expression": "H * * * *"}) for number in range(5)]
-    assert command(jobs, 2) == command(jobs, 1)
-    assert len(command(jobs, 2).schedules) == 5
+    jobs += [job(handler=f"h{number}", run_at=None, cron={"expression": "H H * * *"}) for number in range(2)]
+    plain, packed = command(jobs, 1), command(jobs, 2)
+    assert (packed.schedules, packed.fingerprint) == (plain.schedules, plain.fingerprint)
+    assert packed.packed.schedules == [one.schedule for one in plain.jobs] == [1, 2, 3, 4, 5, 6, 7]
 
 
 @pytest.mark.parametrize(

@@ -120,14 +120,16 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
         schedule = command_pb2.Schedule.FromString(new.schedule)
     except DecodeError:
         raise InvalidField("is not a serialized Schedule message", field=field) from None
-    if bool(schedule.expression) == bool(schedule.every_ms):
+    is_cron = bool(schedule.expression)
+    if is_cron == bool(schedule.every_ms):
         raise InvalidField("must have either an expression or an interval", field=field)
     if not 0 <= schedule.end_ms < MAX_DUE_MS:
         raise InvalidField(f"must be 0–{MAX_DUE_MS - 1:,} ms since 1970", field=f"{field}.end_ms")
-    if schedule.expression:
-        if not new.ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
+    if is_cron:
+        ticks_ms = new.ticks_ms[:]
+        if not ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
             raise InvalidField("never fires", field=f"{field}.expression")
-        check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
+        check_ticks(ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)
     elif not limits.INTERVAL_MIN_MS <= schedule.every_ms <= limits.INTERVAL_MAX_MS:
         raise InvalidField(
@@ -156,12 +158,13 @@ def check_jobs(
     `replaced` has the ids of the jobs that the command replaces; the new jobs may reuse their names. Raises
     InvalidField or NameTaken.
     """
-    context.catalog.check_capacity(command.profiles, [new.schedule for new in command.schedules])
-    ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
+    schedules = [new.schedule for new in command.schedules[:]]
+    context.catalog.check_capacity(command.profiles, schedules)
     _check_each(jobs.profiles, lambda at: at < len(profiles), "is not one of the profiles", "profile")
-    _check_each(jobs.schedules, lambda at: at < len(ends_ms), "is not one of the schedules", "schedule")
+    _check_each(jobs.schedules, lambda at: at <= len(schedules), "is not one of the schedules", "schedule")
     _check_each(jobs.due_ms, lambda due_ms: 0 <= due_ms < MAX_DUE_MS, "is out of range", "due_ms")
-    if command.schedules:
+    if schedules and any(jobs.due_ms):
+        ends_ms = [keys.MAX_MS, *map(_interval_end_ms, schedules)]
         for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
             if due_ms >= ends_ms[schedule]:
                 raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
@@ -206,13 +209,13 @@ def _check_each(column: Sequence[int], is_valid: Callable[[int], bool], problem:
         raise InvalidField(problem, field=f"jobs[{number}].{field}")
 
 
-def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
+def _interval_end_ms(serialized: bytes) -> int:
     """Returns the end time of an interval schedule, before which a job's first tick must lie, or MAX_MS if it has none.
 
     Returns MAX_MS for a cron schedule too: its jobs take their ticks from the tick table, which stops at the schedule's
     end.
     """
-    schedule = command_pb2.Schedule.FromString(new.schedule)
+    schedule = command_pb2.Schedule.FromString(serialized)
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 

@@ -98,10 +98,10 @@ def _labels_of_job(number: int, labels: Mapping[str, str]) -> bytes:
 def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:
     if any(one.key >= following.key for one, following in pairwise(label_columns)):
         raise InvalidField("must be sorted by key, without duplicates", field="packed.labels")
-    labels = [b""] * count
+    labels, every_job = [b""] * count, list(range(count))
     for column in label_columns:
         key, numbers, texts = column.key.encode(), column.jobs[:], column.values[:]
-        is_for_all = len(numbers) == count and numbers == list(range(count))
+        is_for_all = numbers == every_job
         if not 0 < len(texts) == len(numbers) or not (is_for_all or _are_jobs(numbers, count)):
             raise InvalidField(
                 "each label must list one or more jobs of this request, and one value for each of them",

@@ -66,11 +66,12 @@ def intern_schedules(
     # omitted as past may lie in the future again.
     may_reuse = len(command.schedules) > 1 and context.level >= levels.LEVEL_4 and not context.rewind.epoch
     pending: list[InternedSchedule | None] = []
-    for number, new in enumerate(command.schedules, 1):
+    for number in range(1, len(command.schedules) + 1):
         count = counts[number]
         if not count or number in added:
             pending.append(added.get(number))
             continue
+        new = command.schedules[number - 1]
         schedule, _ = context.catalog.intern_schedule(new.schedule)
         users_before = context.ticks.use(schedule, count)
         first_tick_ms = None
@@ -88,7 +89,7 @@ def _add_new_schedules(
     context: ApplyContext, command: command_pb2.CreateJobs, counts: Counter[int]
 ) -> dict[int, InternedSchedule]:
     """Stores the schedules that are not interned yet as one batch. Returns them by their one-based positions."""
-    asked, positions = command.schedules[:], dict[bytes, int]()
+    asked, positions = command.schedules, dict[bytes, int]()
     for number in sorted(counts.keys() - {0}):
         positions.setdefault(asked[number - 1].schedule, number)
     schedules = context.catalog.add_schedules({serialized: counts[number] for serialized, number in positions.items()})

@@ -160,7 +160,7 @@ def _edges(
     for number in rules:
         job, where = command.jobs[number], f"jobs[{number}].dependencies"
         check_column(job.upstreams, f"{where}.job_ids")
-        ids, positions = id_columns.split_ids(job.upstreams), list(job.upstream_positions)
+        ids, positions = id_columns.split_ids(job.upstreams), job.upstream_positions[:]
         if len(set(ids)) != len(ids) or len(set(positions)) != len(positions):
             raise InvalidField("names a job twice", field=f"{where}.job_ids")
         if positions and max(positions) >= count:

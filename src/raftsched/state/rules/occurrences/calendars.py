@@ -22,7 +22,7 @@ FindCalendar = Callable[[str, str], bytes | None]
 
 def check_calendars(context: ApplyContext, schedule: command_pb2.Schedule, field: str) -> None:
     """Raises InvalidField unless every calendar that the schedule uses exists."""
-    for number, use in enumerate(schedule.calendars):
+    for number, use in enumerate(schedule.calendars[:]):
         key = keys.calendar(use.namespace, use.calendar)
         if len(key) > keys.MAX_KEY_BYTES or context.writer.get(context.tables.calendars, key) is None:
             raise InvalidField(f"there is no calendar `{use.calendar}`", field=f"{field}.calendars[{number}].calendar")

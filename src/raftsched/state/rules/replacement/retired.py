@@ -20,7 +20,7 @@ def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: byt
     """
     # Drop the link to a successor that has been deleted. A job points back to only one of its predecessors, so its
     # deletion leaves stale links in the others.
-    if successor and context.level >= levels.LEVEL_4 and job_table.get(context.writer, successor) is None:
+    if successor and context.level >= levels.LEVEL_4 and job_table.get_definition(context.writer, successor) is None:
         successor = b""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
