@@ -15,6 +15,7 @@ import lmdb
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
+from raftsched.store.files.prefetch import Prefetcher
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -32,6 +33,7 @@ class Writer:
         self._store = store
         self.tables: Tables = store.tables
         self.shared = store.shared
+        self.prefetcher = Prefetcher(store.path / "data.mdb")
         self._tags = store.tags
         # The running hash of the writes since the last `take_digest`.
         self._hash = hashlib.sha256()
@@ -132,7 +134,9 @@ class Writer:
         self._store.write.put(key, value, db=table)
         self.written_rows += 1
 
-    def put_many_noted(self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[memoryview]) -> None:
+    def put_many_noted(
+        self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[bytes | memoryview]
+    ) -> None:
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
         self.written_rows += len(keys)
 

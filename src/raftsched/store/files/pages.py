@@ -1,4 +1,4 @@
-"""Parses the parts of an LMDB file that LMDB's API does not expose: the two meta pages, and the list of free pages.
+"""Parses the parts of an LMDB file that LMDB's API does not expose: the meta pages, the free list, and branch pages.
 
 This module calls LMDB's meta pages *root pages*. The layout is that of LMDB 0.9 on 64-bit systems (MDB_meta, MDB_db,
 MDB_page and MDB_node in mdb.c).
@@ -6,8 +6,11 @@ MDB_page and MDB_node in mdb.c).
 
 import os
 import struct
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+
+from raftsched.store.id_ranges import ranges_in
 
 ROOT_PAGES = 2
 # A root page: the records of the free-page table and the main table, the last page in use, and the transaction id.
@@ -24,6 +27,8 @@ _BRANCH, _LEAF = 1, 2
 _ROW = struct.Struct("=IHH")
 _VALUE_ON_OWN_PAGES = 1
 _NUMBER = struct.Struct("=Q")
+# Linux cuts advice off at the disk's readahead window, which by default has this size.
+_ADVICE_BYTES = 128 << 10
 # The errors raised for pages that are corrupt or have been reused.
 UNREADABLE = (LookupError, struct.error)
 
@@ -74,15 +79,48 @@ class Pages:
         os.pwrite(self._descriptor, _ROOT_END.pack(last_page, commit), offset)
         os.fsync(self._descriptor)
 
+    def prefetch(self, table: bytes, keys: Sequence[bytes]) -> None:
+        """Makes the kernel start reading the leaves in which these sorted keys belong. It waits only for branches."""
+        depth, top = _TABLE.unpack(table)
+        level = {top: keys}
+        for _ in range(depth - 1):
+            level = dict(pair for number, its_keys in level.items() for pair in self._children(number, its_keys))
+            for first, count in ranges_in(sorted(level)):
+                end = (first + count) * self.page_bytes
+                for start in range(first * self.page_bytes, end, _ADVICE_BYTES):
+                    os.posix_fadvise(self._descriptor, start, min(_ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
+
+    def _children(self, number: int, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:
+        """Divides sorted keys among the children of a branch page. Yields each child that gets any, with its keys."""
+        page, offsets = self._tree_page(number, _BRANCH)
+
+        def key_at(offset: int) -> bytes:
+            return page[offset + _ROW.size : offset + _ROW.size + _ROW.unpack_from(page, offset)[-1]]
+
+        # A row has the lowest key of its child, except for the first row, whose key does not count.
+        start = following = 0
+        while start < len(keys):
+            following = bisect_right(offsets, keys[start], following + 1, key=key_at)
+            stop = bisect_left(keys, key_at(offsets[following]), start) if following < len(offsets) else len(keys)
+            low, high, _ = _ROW.unpack_from(page, offsets[following - 1])
+            yield high << 32 | low, keys[start:stop]
+            start = stop
+
+    def _tree_page(self, number: int, kind: int) -> tuple[bytes, Sequence[int]]:
+        """Returns a page that must be of this kind, and the offsets of its rows."""
+        page = self._page(number)
+        own_number, own_kind, list_end = _PAGE.unpack_from(page)
+        if (own_number, own_kind) != (number, kind):
+            raise LookupError(f"page {number} does not belong to its tree")
+        return page, struct.unpack_from(f"={(list_end - _PAGE.size) // 2}H", page, _PAGE.size)
+
     def _rows(self, depth: int, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and values of the subtree at page `number`, in descending order."""
         if depth == 0:
             return
-        page = self._page(number)
-        own_number, kind, list_end = _PAGE.unpack_from(page)
-        if (own_number, kind) != (number, _LEAF if depth == 1 else _BRANCH):
-            raise LookupError(f"page {number} does not belong to its tree")
-        for (offset,) in reversed(list(struct.iter_unpack("=H", page[_PAGE.size : list_end]))):
+        kind = _LEAF if depth == 1 else _BRANCH
+        page, offsets = self._tree_page(number, kind)
+        for offset in reversed(offsets):
             size, flags, key_bytes = _ROW.unpack_from(page, offset)
             value_at = offset + _ROW.size + key_bytes
             key = page[offset + _ROW.size : value_at]

@@ -1,0 +1,75 @@
+"""Prefetching asks for exactly the pages that lookups need, and only while they come from the disk."""
+
+import os
+import random
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.store import arrays, keys
+from raftsched.store.environment import Store
+from raftsched.store.files import prefetch
+from raftsched.store.writer import Writer
+
+PAGE_BYTES = os.sysconf("SC_PAGESIZE")
+STORED = range(10, 24_000, 2)
+
+
+def value_of(job: int) -> bytes:
+    return b"<%d>" % job + bytes(PAGE_BYTES // 16)
+
+
+class Disk:
+    """Records the advised pages, and lets the test say how much was read: its files may be in memory."""
+
+    def __init__(self, store: Store) -> None:
+        self.store, self.writer, self.read_bytes = store, Writer(store), 0
+        self._pages: list[bytes] = []
+
+    def advise(self, descriptor: int, start: int, size: int, _advice: int) -> None:
+        self._pages += [os.pread(descriptor, PAGE_BYTES, at) for at in range(start, start + size, PAGE_BYTES)]
+
+    def leaves_for(self, jobs: list[int], *, reads_bytes: int = 1 << 20) -> list[bytes]:
+        self._pages = []
+        with self.writer.prefetcher.batch(arrays.ints(jobs), "job_heads", "payloads"):
+            self.read_bytes += reads_bytes
+        # The eleventh byte is the kind of page.
+        return [page for page in self._pages if page[10] == 2]
+
+
+@pytest.fixture
+def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
+    with closing(Store(tmp_path)) as store:
+        made, jobs = Disk(store), random.Random(0).sample(STORED, len(STORED))
+        made.writer.put_many(store.tables.payloads, [*map(keys.pack_id, jobs)], [*map(value_of, jobs)])
+        assert store.write.stat(store.tables.payloads)["depth"] > 2
+        store.commit()
+        monkeypatch.setattr(os, "posix_fadvise", made.advise)
+        monkeypatch.setattr(prefetch, "_read_bytes", lambda: made.read_bytes)
+        yield made
+
+
+@pytest.mark.parametrize("among", [STORED, STORED[3_000:3_400]])
+def test_the_leaves_of_the_keys_are_prefetched_and_no_others(disk: Disk, among: range) -> None:
+    jobs = [STORED[0], STORED[-1], *random.Random(1).choices(among, k=150)]
+    disk.leaves_for(jobs)
+    found = [{job for job in jobs if value_of(job) in leaf} for leaf in disk.leaves_for([1, 10**12, *jobs])]
+    assert all(found)
+    assert set().union(*found) == set(jobs)
+
+
+def test_prefetching_lasts_while_batches_read_from_the_disk(disk: Disk) -> None:
+    reads_bytes = [0, PAGE_BYTES, 1 << 20, 1 << 20, 0, 0]
+    prefetched = [bool(disk.leaves_for([*STORED[::50]], reads_bytes=one)) for one in reads_bytes]
+    assert prefetched == [False, False, False, True, True, False]
+
+
+def test_an_unreadable_file_is_left_to_the_lookups_to_report(disk: Disk) -> None:
+    disk.leaves_for([*STORED])
+    data = disk.store.path / "data.mdb"
+    with data.open("r+b") as file:
+        file.seek(2 * PAGE_BYTES)
+        file.write(random.Random(2).randbytes(data.stat().st_size))
+    assert not disk.leaves_for([*STORED])
