@@ -14,10 +14,13 @@ in its range of 2 ** `bits` ids. It only widens, and is deleted with the last of
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import lru_cache, reduce
+from itertools import accumulate, pairwise, repeat
 
 import numpy as np
+from numpy.typing import NDArray
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
@@ -42,6 +45,8 @@ _ALL_BITS = (1 << _SECTION) - 1
 _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
+# A span that encloses no time, and a value that is no kind.
+_NO_SPAN, _UNCHANGED = ((1 << 63) - 1, 0), 255
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
@@ -103,7 +108,7 @@ class IndexBuffer:
     """
 
     def __init__(self, writer: Writer) -> None:
-        self._writer = writer
+        self._writer, self._table = writer, writer.tables.execution_index
         # The ids, kinds and times of the batches that were written since the last flush, in order.
         self._noted: list[tuple[Ints, Ints, Ints]] = []
 
@@ -115,19 +120,54 @@ class IndexBuffer:
     def write(self) -> None:
         if not self._noted:
             return
-        ids, kinds, times_ms = map(np.concatenate, zip(*self._noted, strict=True))
-        self._noted.clear()
-        order = ids.argsort(kind="stable")
-        ids, times_ms = ids[order], times_ms[order]
+        noted, self._noted = self._noted, []
+        ids, kinds, times_ms = map(np.concatenate, zip(*noted, strict=True))
         starts = arrays.run_starts(ids >> SECTION_BITS)
-        sections = ids[starts] >> SECTION_BITS
-        earliest_ms, latest_ms = np.minimum.reduceat(times_ms, starts), np.maximum.reduceat(times_ms, starts)
-        spans_ms = dict(zip(sections.tolist(), zip(earliest_ms.tolist(), latest_ms.tolist(), strict=True), strict=True))
-        # The changes are sorted by execution, so each execution's last change precedes the next one's first. For the
-        # first execution this gives the index -1, which selects the last change of the last execution.
-        last = arrays.run_starts(ids) - 1
+        sections = arrays.distinct(ids[starts] >> SECTION_BITS)
+        positions = sections.searchsorted(ids >> SECTION_BITS)
+        # A row for each section, with its executions in the order of a bitmap's bits. Later batches overwrite earlier.
+        new_kinds = np.full((len(sections), _SECTION), _UNCHANGED, np.uint8)
+        columns = _SECTION - 1 - ids % _SECTION
+        for start, stop in pairwise(accumulate((len(its_ids) for its_ids, _, _ in noted), initial=0)):
+            new_kinds[positions[start:stop], columns[start:stop]] = kinds[start:stop]
+        spans_ms = np.full((len(sections), 2), _NO_SPAN, np.int64)
+        np.minimum.at(spans_ms[:, 0], positions, times_ms)
+        np.maximum.at(spans_ms[:, 1], positions, times_ms)
         with self._writer.uncounted():
-            write_sections(self._writer, _bitmaps(sections, ids[last], kinds[order[last]]), spans_ms)
+            self._set_kinds(sections, new_kinds, np.bincount(kinds).nonzero()[0].tolist())
+            for bits in SPAN_BITS:
+                self._widen_spans(bits, sections, spans_ms)
+
+    def _set_kinds(self, sections: Ints, new_kinds: NDArray[np.uint8], present: Sequence[int]) -> None:
+        cursor, unchanged = self._writer.cursor(self._table), np.packbits(new_kinds == _UNCHANGED, axis=1)
+        for kind in KINDS:
+            first, last = _KEY.pack(kind, sections.item(0)), _KEY.pack(kind, sections.item(-1))
+            if kind in present or (cursor.set_range(first) and cursor.key() <= last):
+                with self._editing(kind, sections, bytes(_SECTION // 8)) as bitmaps:
+                    bitmaps &= unchanged
+                    bitmaps |= np.packbits(new_kinds == kind, axis=1)
+
+    def _widen_spans(self, bits: int, sections: Ints, spans_ms: Ints) -> None:
+        starts = arrays.run_starts(numbers := sections >> (bits - SECTION_BITS))
+        with self._editing(_SPAN_TAG + bits, numbers[starts], _SPAN.pack(*_NO_SPAN)) as spans:
+            earliest_ms, latest_ms = spans.view(arrays.STORED_INT).T
+            earliest_ms[:] = np.minimum(earliest_ms, np.minimum.reduceat(spans_ms[:, 0], starts))
+            latest_ms[:] = np.maximum(latest_ms, np.maximum.reduceat(spans_ms[:, 1], starts))
+
+    @contextmanager
+    def _editing(self, tag: int, numbers: Ints, empty: bytes) -> Iterator[NDArray[np.uint8]]:
+        """Yields rows as a matrix of bytes, and stores the changed ones. A missing row has the value `empty`."""
+        row_keys = list(map(_KEY.pack, repeat(tag), numbers.tolist()))
+        stored = [value or empty for value in self._writer.get_each(self._table, row_keys)]
+        joined = bytearray().join(stored)
+        yield np.frombuffer(joined, np.uint8).reshape(len(stored), -1)
+        each = zip(row_keys, id_columns.split(joined, len(empty)), stored, strict=True)
+        changed = {key: value for key, value, before in each if value != before}
+        for key in [key for key, value in changed.items() if value == empty]:
+            self._writer.delete(self._table, key)
+            del changed[key]
+        if changed:
+            self._writer.put_many_noted(self._table, list(changed), changed.values())
 
 
 def _kinds_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
@@ -140,20 +180,6 @@ def _kinds_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
         execution_row = batch.row(at)
         kinds[at], times_ms[at] = RESOLVED if is_resolved(execution_row) else _DEAD_LETTER, change_ms(execution_row)
     return kinds, times_ms
-
-
-def _bitmaps(sections: Ints, ids: Ints, kinds: Ints) -> dict[int, dict[int, int]]:
-    """Returns the bitmaps of distinct ids, by section and kind. `sections` are those of the ids, ascending."""
-    places = sections.searchsorted(ids >> SECTION_BITS) * _SECTION + ids % _SECTION
-    found: dict[int, dict[int, int]] = {section: {} for section in sections.tolist()}
-    for kind in np.bincount(kinds).nonzero()[0].tolist():
-        flags = np.zeros(len(sections) * _SECTION, np.bool_)
-        flags[places[kinds == kind]] = True
-        packed = id_columns.split(np.packbits(flags, bitorder="little").tobytes(), _SECTION // 8)
-        for by_kind, bitmap in zip(found.values(), packed, strict=True):
-            if bits := int.from_bytes(bitmap, "little"):
-                by_kind[kind] = bits
-    return found
 
 
 def _spans(times_ms: Mapping[int, Sequence[int]]) -> dict[bytes, list[int]]:
@@ -193,7 +219,10 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
 
 
 def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: Mapping[int, Sequence[int]]) -> None:
-    """Sets executions' kinds, given as bitmaps by section and kind, and widens spans to enclose `times_ms`."""
+    """Sets executions' kinds, given as bitmaps by section and kind, and widens spans to enclose `times_ms`.
+
+    Removals use it, and levels 2 and 3. The order of its writes is part of their digests.
+    """
     table, spans = writer.tables.execution_index, _spans(times_ms)
     stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
     values: dict[bytes, bytes] = {}
@@ -216,7 +245,7 @@ def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: M
         writer.delete_many(table, emptied)
 
 
-# The cache is this large because each commit may touch every section of a backlog.
+# The cache is this large because, at level 3, each commit may touch every section of a backlog.
 @lru_cache(maxsize=4_096)
 def _kind_keys(section: int) -> tuple[bytes, ...]:
     return tuple(_KEY.pack(kind, section) for kind in KINDS)
