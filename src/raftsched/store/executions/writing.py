@@ -218,8 +218,8 @@ class Executions(ExecutionReader):
                 writer.delete(tables.execution_blocks, key)
 
     @property
-    def has_garbage(self) -> bool:
-        return self._writer.has_rows(self._writer.tables.block_references)
+    def blocks_with_garbage(self) -> int:
+        return self._writer.entries(self._writer.tables.block_references)
 
     def compact(self, limit: int) -> None:
         """Rewrites the oldest blocks with garbage, until it has examined about `limit` records. No pointer changes."""

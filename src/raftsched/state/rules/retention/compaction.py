@@ -14,12 +14,17 @@ META_COMPACTED = b"compacted"
 STEP_MS, STEP_RECORDS = 250, 5_000
 # A long pointer log slows reads down. It gets a checkpoint this often, even if too few writes arrive to trigger one.
 CHECKPOINT_MS = 10_000
+# Fair leases leave garbage in every block of a backlog, and those blocks go by themselves once it has drained. So while
+# there are this many ready executions for each block with garbage, a step comes only every CHECKPOINT_MS.
+READY_PER_BLOCK = 16
 
 
 def next_step_ms(context: ApplyContext) -> int | None:
-    if not (context.executions.has_garbage or context.executions.has_long_log):
+    blocks = context.executions.blocks_with_garbage
+    if not (blocks or context.executions.has_long_log):
         return None
-    return _latest_ms(context) + STEP_MS
+    is_draining = context.queues.total_ready > READY_PER_BLOCK * blocks
+    return _latest_ms(context) + (CHECKPOINT_MS if is_draining else STEP_MS)
 
 
 def step_if_due(context: ApplyContext) -> None:

@@ -41,3 +41,16 @@ def test_a_long_pointer_log_does_not_outlast_its_backlog(node: Node, monkeypatch
     run_timers(node, compaction.CHECKPOINT_MS + compaction.STEP_MS)
     assert (node.table("pointer_log"), len(node.table("execution_blocks"))) == ([], 1)
     assert not run_timers(node, MINUTE_MS)
+
+
+def test_the_blocks_of_a_backlog_are_compacted_rarely_but_even_if_it_never_drains(node: Node) -> None:
+    node.create(3_000)
+    node.fire(limit=3_000)
+    session = node.open_session(ttl_ms=60 * MINUTE_MS)
+    node.lease(session, limit=600)
+    assert run_timers(node, compaction.STEP_MS) == 1
+    node.lease(session, limit=600)
+    assert node.table("block_references")
+    assert run_timers(node, compaction.CHECKPOINT_MS - 1) == 0
+    assert run_timers(node, MINUTE_MS) == 1
+    assert not node.table("block_references")
