@@ -28,8 +28,7 @@ def is_retryable(error_classes: Iterable[str], non_retryable: Collection[str]) -
     return not any(name in non_retryable for name in error_classes)
 
 
-def backoff_ms(
-    execution: int,
+def backoffs_ms(
     attempt: int,
     *,
     initial_ms: int,
@@ -37,14 +36,13 @@ def backoff_ms(
     multiplier: float,
     jitter: float,
     backoff: int = job_pb2.BACKOFF_EXPONENTIAL,
-) -> int:
-    """Returns the delay after the failure of `attempt` (from 1), which is at most max_ms.
+) -> range:
+    """Returns the possible delays after the failure of `attempt` (from 1), which are at most max_ms.
 
     `backoff`, a value of raftsched.v1.Backoff, says how the delay grows. EXPONENTIAL gives initial_ms ×
     multiplier^(attempt - 1), LINEAR gives initial_ms × attempt, and FIXED gives initial_ms.
 
-    `jitter` (0–1) is the fraction of that delay that varies: the result lies in [delay × (1 - jitter), delay], chosen
-    by a hash of execution and attempt.
+    `jitter` (0–1) is the fraction of that delay that varies: the range is [delay × (1 - jitter), delay].
     """
     if backoff == job_pb2.BACKOFF_FIXED:
         delay_ms = min(initial_ms, max_ms)
@@ -52,11 +50,15 @@ def backoff_ms(
         delay_ms = min(initial_ms * max(attempt, 1), max_ms)
     else:
         delay_ms = _full_delay_ms(attempt, initial_ms, max_ms, multiplier)
-    if jitter <= 0.0:
-        return delay_ms
-    numerator, denominator = min(jitter, 1.0).as_integer_ratio()
-    spread_ms = delay_ms * numerator // denominator
-    return delay_ms - mix64(mix64(execution) + attempt) % (spread_ms + 1)
+    numerator, denominator = min(max(jitter, 0.0), 1.0).as_integer_ratio()
+    return range(delay_ms - delay_ms * numerator // denominator, delay_ms + 1)
+
+
+def jittered_ms(delays_ms: range, execution: int, attempt: int) -> int:
+    """Chooses one of the delays, by a hash of execution and attempt."""
+    if len(delays_ms) == 1:
+        return delays_ms.start
+    return delays_ms[-1] - mix64(mix64(execution) + attempt) % len(delays_ms)
 
 
 @lru_cache(maxsize=4096)

@@ -74,6 +74,13 @@ def distinct(values: Ints) -> Ints:
     return ordered[run_starts(ordered)]
 
 
+def is_among(values: Ints, members: Ints) -> Mask:
+    """Like `np.isin`, which has a far higher fixed cost. There must be at least one member."""
+    ordered = np.sort(members)
+    found: Mask = ordered.take(ordered.searchsorted(values), mode="clip") == values
+    return found
+
+
 def last_positions(values: Ints) -> Ints:
     """Returns the position of the last occurrence of each distinct value, in ascending order of value."""
     order = values.argsort(kind="stable")[::-1]

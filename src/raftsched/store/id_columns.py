@@ -63,7 +63,7 @@ def pack_id_range(first: int, count: int) -> list[bytes]:
     return split_ids(struct.pack(f">{count}Q", *range(first, first + count)))
 
 
-def picked(values: Sequence[T], places: Sequence[int]) -> Sequence[T]:
+def picked(values: Sequence[T] | Mapping[int, T], places: Sequence[int]) -> Sequence[T]:
     """Returns the values at these positions, of which there must be at least one."""
     return itemgetter(*places)(values) if len(places) > 1 else (values[places[0]],)
 

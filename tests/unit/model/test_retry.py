@@ -1,14 +1,19 @@
 """Backoff grows as configured, is capped, and is deterministic."""
 
 import math
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.model.limits import BACKOFF_MAX_MS, MAX_ATTEMPTS_MAX, MULTIPLIER_MAX
-from raftsched.model.retry import backoff_ms, is_retryable
+from raftsched.model.retry import backoffs_ms, is_retryable, jittered_ms
 from raftsched.v1 import job_pb2
+
+
+def backoff_ms(execution: int, attempt: int, **settings: Any) -> int:
+    return jittered_ms(backoffs_ms(attempt, **settings), execution, attempt)
 
 
 def plain(attempt: int, *, initial_ms: int = 1000, max_ms: int = 3_600_000, multiplier: float = 2.0) -> int:

@@ -48,7 +48,7 @@ class _Report:
             self.started_ms += id_columns.unpack_ids(block.started_ms)
             self.ended_ms += id_columns.unpack_ids(block.ended_ms)
             count = len(block.executions) // keys.ID_BYTES
-            self.errors += map(similar_texts.Texts(block.errors).text, range(count))
+            self.errors += similar_texts.Texts(block.errors).all(count)
             self.kinds += [_kind_of(block)] * count
             self.snoozes += [False] * count
         for one in command.failures:

@@ -35,6 +35,8 @@ assert RECORD.itemsize == rows.EXECUTION_BYTES
 # The same bytes without fields, which NumPy copies much faster.
 OPAQUE_RECORD = np.dtype((np.void, RECORD.itemsize))
 _PAYLOAD_BITS = 24
+# The fixed cost of `arrays.is_among`, in lookups of a dict.
+_LOOKUPS_PER_SEARCH = 200
 
 
 class ExecutionBatch:
@@ -117,12 +119,22 @@ class ExecutionBatch:
     def has_tail(self) -> Mask:
         if not self.tails:
             return np.zeros(len(self), np.bool_)
-        return np.frombuffer(bytes(map(self.tails.__contains__, self.ids.tolist())), np.bool_)
+        return arrays.is_among(self.ids, arrays.ints(list(self.tails)))
 
     def take(self, positions: Ints) -> "ExecutionBatch":
-        ids, tails = self.ids[positions], self.tails
-        kept = {execution: tails[execution] for execution in filter(tails.__contains__, ids.tolist())} if tails else {}
-        return ExecutionBatch(ids, self.records.take(positions), kept)
+        return self._with(self.ids[positions], self.records.take(positions))
+
+    def part(self, start: int, stop: int) -> "ExecutionBatch":
+        return self if stop - start == len(self) else self._with(self.ids[start:stop], self.records[start:stop])
+
+    def _with(self, ids: Ints, records: Records) -> "ExecutionBatch":
+        """Returns a batch of some of these executions."""
+        if not (tails := self.tails):
+            return ExecutionBatch(ids, records, tails)
+        # Usually few executions have a tail, and arrays find them faster than a lookup of each id.
+        is_sparse = _LOOKUPS_PER_SEARCH + 2 * len(tails) < len(ids)
+        candidates = ids[arrays.is_among(ids, arrays.ints(list(tails)))] if is_sparse else ids
+        return ExecutionBatch(ids, records, {one: tails[one] for one in candidates.tolist() if one in tails})
 
     def where(self, mask: Mask) -> "ExecutionBatch":
         return self if arrays.all_true(mask) else self.take(mask.nonzero()[0])

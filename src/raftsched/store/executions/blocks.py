@@ -16,7 +16,7 @@ A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handl
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
-from itertools import accumulate, count
+from itertools import accumulate, count, pairwise, repeat
 
 import numpy as np
 
@@ -30,6 +30,8 @@ from raftsched.store.executions.batch import RECORD, ExecutionBatch
 # and ends with the execution that takes its tails and results past this size.
 MOST_EXECUTIONS = 512
 ENOUGH_BYTES = 64 << 10
+# Tails count for this many times less, because the errors of a batch are mostly alike and compress well.
+_TAIL_COMPRESSION = 4
 
 _WIDTH = RECORD.itemsize
 _NONE_VARY = bytes(-(-_WIDTH // 8))
@@ -41,18 +43,14 @@ _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
 
 def split(batch: ExecutionBatch, results: Sequence[bytes]) -> Iterator[tuple[ExecutionBatch, Sequence[bytes]]]:
     """Splits executions into the parts that each become a block. `results` is parallel to them, or empty."""
-    size_bytes = sum(map(len, results)) + sum(map(len, batch.tails.values()))
-    if len(batch) <= MOST_EXECUTIONS and size_bytes <= ENOUGH_BYTES:
-        yield batch, results
-        return
-    # Each execution gets a label, which increases wherever a bound on the count or the size starts a new block.
-    labels = arrays.id_range(0, len(batch)) // MOST_EXECUTIONS
-    if size_bytes > ENOUGH_BYTES:
-        sizes = arrays.ints([len(batch.tails.get(execution, b"")) for execution in batch.ids.tolist()])
+    result_bytes, tail_bytes = sum(map(len, results)), sum(map(len, batch.tails.values()))
+    starts: Sequence[int] = range(0, len(batch), MOST_EXECUTIONS)
+    if result_bytes + tail_bytes // _TAIL_COMPRESSION > ENOUGH_BYTES:
+        sizes = arrays.ints(list(map(len, map(batch.tails.get, batch.ids.tolist(), repeat(b""))))) // _TAIL_COMPRESSION
         sizes += arrays.ints(list(map(len, results))) if results else 0
-        labels += (sizes.cumsum() - sizes) // ENOUGH_BYTES
-    for start, stop in arrays.runs(labels):
-        yield batch.take(arrays.id_range(start, stop - start)), results[start:stop]
+        starts = sorted({*starts, *arrays.run_starts((sizes.cumsum() - sizes) // ENOUGH_BYTES).tolist()})
+    for start, stop in pairwise([*starts, len(batch)]):
+        yield batch.part(start, stop), results[start:stop]
 
 
 def pack(batch: ExecutionBatch, results: Sequence[bytes] = ()) -> bytes:
@@ -72,8 +70,9 @@ def _varying_bytes(records: bytes) -> tuple[bytes, bytes]:
 
 def _pack_tails(tails: Mapping[int, bytes]) -> tuple[bytes, bytes]:
     ids = sorted(tails)
-    numbers = id_columns.pack_ids(ids) + b"".join([tails[execution][:_EXTRA_BYTES] for execution in ids])
-    return numbers, similar_texts.pack([tails[execution][_EXTRA_BYTES:].decode() for execution in ids])
+    ordered = id_columns.picked(tails, ids)
+    numbers = id_columns.pack_ids(ids) + b"".join([tail[:_EXTRA_BYTES] for tail in ordered])
+    return numbers, similar_texts.pack([tail[_EXTRA_BYTES:].decode() for tail in ordered])
 
 
 @lru_cache(maxsize=4_096)

@@ -3,6 +3,8 @@
 An execution's row is cached in two parts: its fixed-size *record*, and its optional *tail* with the latest error.
 """
 
+from collections.abc import Collection
+
 import numpy as np
 
 from raftsched.store import arrays
@@ -12,7 +14,7 @@ from raftsched.store.id_cache import IdCache
 
 # The cache's capacity in executions, which take 95 bytes each: initially, at most, and after it has shrunk.
 FIRST_SLOTS, MOST_SLOTS, KEPT_SLOTS = 1 << 7, 1 << 21, 1 << 16
-# Once the tails that were added total this many bytes, all executions with tails are evicted.
+# Once the tails total this many bytes, all executions with tails are evicted.
 MOST_TAIL_BYTES = 32 << 20
 _TAIL_OVERHEAD_BYTES = 120
 _FILTER_MASK = (1 << 18) - 1
@@ -29,7 +31,7 @@ class ExecutionCache:
     def __init__(self) -> None:
         self._records = IdCache(RECORD, FIRST_SLOTS)
         self._tails: dict[int, bytes] = {}
-        self._added_tail_bytes = 0
+        self._tail_bytes = 0
         # A Bloom filter for the ids in `_tails`, indexed by an id's low bits. It saves most lookups in that dict.
         self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
 
@@ -40,9 +42,8 @@ class ExecutionCache:
         self._grow(backlog)
 
     def _grow(self, executions: int) -> None:
-        # A backlog's ids are not consecutive, so the cache gets at least two slots for each execution to limit
-        # collisions.
-        if (size := min(2 << executions.bit_length(), MOST_SLOTS)) > self._records.size:
+        # A backlog's ids are not consecutive, so the cache gets spare slots to limit collisions.
+        if (size := min(1 << (executions * 3 // 2).bit_length(), MOST_SLOTS)) > self._records.size:
             self._records.resize(size)
 
     def row(self, execution: int) -> bytes | None:
@@ -63,10 +64,10 @@ class ExecutionCache:
             return
         self._tails.update(batch.tails)
         self._may_have_tail[arrays.ints(list(batch.tails)) & _FILTER_MASK] = True
-        self._added_tail_bytes += sum(map(len, batch.tails.values())) + _TAIL_OVERHEAD_BYTES * len(batch.tails)
-        if self._added_tail_bytes > MOST_TAIL_BYTES:
+        self._tail_bytes += _size_bytes(batch.tails.values())
+        if self._tail_bytes > MOST_TAIL_BYTES:
             self._records.forget(arrays.ints(list(self._tails)))
-            self._tails, self._added_tail_bytes = {}, 0
+            self._tails, self._tail_bytes = {}, 0
             self._may_have_tail.fill(False)
 
     def forget(self, ids: Ints) -> None:
@@ -74,10 +75,13 @@ class ExecutionCache:
         self._forget_tails(ids)
 
     def _forget_tails(self, ids: Ints) -> None:
-        for execution in self._with_tails(ids):
-            del self._tails[execution]
+        self._tail_bytes -= _size_bytes(list(map(self._tails.pop, self._with_tails(ids))))
 
     def _with_tails(self, ids: Ints) -> list[int]:
         if not self._tails:
             return []
         return list(filter(self._tails.__contains__, ids[self._may_have_tail[ids & _FILTER_MASK]].tolist()))
+
+
+def _size_bytes(tails: Collection[bytes]) -> int:
+    return sum(map(len, tails)) + _TAIL_OVERHEAD_BYTES * len(tails)

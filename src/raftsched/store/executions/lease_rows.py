@@ -25,9 +25,9 @@ class PackedLease:
         """
         if self._ids == arrays.pack(ended.ids):
             return None
-        ids, gone = arrays.unpack(self._ids), np.sort(ended.ids)
-        left = ids[gone.take(gone.searchsorted(ids), mode="clip") != ids]
-        if len(left) + len(gone) != len(ids):
+        ids = arrays.unpack(self._ids)
+        left = ids[~arrays.is_among(ids, ended.ids)]
+        if len(left) + len(ended) != len(ids):
             raise ImpossibleState("an execution is leased but not in its lease block")
         if not len(left):
             return None

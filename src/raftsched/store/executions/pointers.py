@@ -43,6 +43,7 @@ _LOG_ROW_BYTES = 1_000
 # Bounds the temporary memory of a read. A starting node reads the pointers of a whole backlog, and each pointer may be
 # in a different page.
 _PAGES_AT_ONCE = 256
+_FILTER_BITS = 1 << 14
 
 
 class _Log:
@@ -80,6 +81,10 @@ class PointerReader:
         if log.ids and len(ids):
             logged = log.ids.values
             near = ((logged >= ids.min()) & (logged <= ids.max())).nonzero()[0]
+            # A filter by the low bits drops most other entries, which is far cheaper than sorting them.
+            is_wanted = np.zeros(_FILTER_BITS, np.bool_)
+            is_wanted[ids & (_FILTER_BITS - 1)] = True
+            near = near[is_wanted[logged[near] & (_FILTER_BITS - 1)]]
             if len(near):
                 latest = near[arrays.last_positions(logged[near])]
                 entries = latest.take(logged[latest].searchsorted(ids), mode="clip")

@@ -20,22 +20,36 @@ def pack(texts: Sequence[str]) -> bytes:
     # which is faster.
     _, line_break, rest = texts[0].partition("\n")
     has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
-    breaks = 1 if has_one_rest else min([text.count("\n") for text in texts])
-    for lines in zip(*[text.split("\n", breaks) for text in texts], strict=True):
+    if has_one_rest:
+        end_at = -len(line_break + rest)
+        columns = [[text[:end_at] for text in texts], [rest]]
+    else:
+        breaks = min([text.count("\n") for text in texts])
+        columns = list(map(list, zip(*[text.split("\n", breaks) for text in texts], strict=True)))
+    for lines in columns:
         if lines.count(lines[0]) == len(lines):
             template.append(lines[0].encode())
             continue
         start = _common_start(lines)
         rests = [line.removeprefix(start) for line in lines]
-        end = _common_start([rest[::-1] for rest in rests])[::-1]
+        end = _common_end(rests)
         template.append(start.encode() + _HOLE + end.encode())
         holes.append([rest.removesuffix(end).encode() for rest in rests])
-    return _NEXT.join([b"\n".join(template), *map(_HOLE.join, zip(*holes, strict=True))])
+    fillings = holes[0] if len(holes) == 1 else map(_HOLE.join, zip(*holes, strict=True))
+    return _NEXT.join([b"\n".join(template), *fillings])
 
 
 def _common_start(texts: Sequence[str]) -> str:
     lowest, highest = min(texts), max(texts)
     return next((lowest[:at] for at, character in enumerate(lowest) if character != highest[at]), lowest)
+
+
+def _common_end(texts: Sequence[str]) -> str:
+    end = texts[0]
+    for text in texts:
+        if not text.endswith(end) and not (end := _common_start([end[::-1], text[::-1]])[::-1]):
+            break
+    return end
 
 
 class Texts:
@@ -53,6 +67,12 @@ class Texts:
             return fillings[0].join(self._pieces)
         pairs = zip_longest(self._pieces, fillings, fillvalue=b"")
         return b"".join(chain.from_iterable(pairs))
+
+    def all(self, count: int) -> list[bytes]:
+        """Returns the texts of a column that has this many."""
+        if len(self._pieces) - 1 == 1 and self._fillings and _HOLE not in b"".join(self._fillings):
+            return [filling.join(self._pieces) for filling in self._fillings]
+        return list(map(self.text, range(count)))
 
     def part(self, start: int, stop: int) -> bytes:
         """Returns the column of the texts from `start` to before `stop`. The column of a single text is that text."""

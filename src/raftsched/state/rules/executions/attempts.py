@@ -71,19 +71,24 @@ def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, e
     """Records failed attempts. `failed` has the executions in order of id, as they are after the failure."""
     event_counters.attempts_ended(context, failed, outcome)
     chunks, tokens, sessions = shared_attempts.chunks_of(failed), failed["token"], failed["session"].tolist()
-    workers = {session: worker_of(context, session) for session in set(sessions)}
-    items = failed.items()
+    commons = {
+        session: attempt_rows.AttemptRow(0, outcome, 0, 0, 0, worker_of(context, session), error_class, "")
+        for session in set(sessions)
+    }
+    # By session: the positions of the executions that get a row each.
+    singles: dict[int, list[int]] = {}
     # Split the batch into runs that can share a row: executions with the same lease, in the same chunk of adjacent ids.
     starts = sorted({*arrays.run_starts(chunks).tolist(), *arrays.run_starts(tokens).tolist()})
     for start, stop in pairwise([*starts, len(failed)]):
-        common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, workers[sessions[start]], error_class, "")
-        run = failed.take(arrays.id_range(start, stop - start)) if stop - start >= _FEWEST_SHARED else None
+        run = failed.part(start, stop) if stop - start >= _FEWEST_SHARED else None
         # An execution keeps only its newest MAX_ATTEMPTS records, but a shared row is not trimmed for one execution, so
         # only the first MAX_ATTEMPTS failures are stored that way.
         if run and arrays.all_true(run["failures"] <= MAX_ATTEMPTS):
-            shared_attempts.add(context.writer, common, run)
+            shared_attempts.add(context.writer, commons[sessions[start]], run)
         else:
-            record_each(context, items[start:stop], common)
+            singles.setdefault(sessions[start], []).extend(range(start, stop))
+    for session, positions in singles.items():
+        record_each(context, failed.take(arrays.ints(positions)).items(), commons[session])
 
 
 def record_each(context: ApplyContext, failed: Sequence[tuple[bytes, bytes]], common: attempt_rows.AttemptRow) -> None:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 
 from raftsched.model import suspicion
+from raftsched.model.retry import jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.executions import attempts, completions, failures, run_times
@@ -49,7 +50,7 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
     failed = ended.changed(failures=ended["failures"] + 1, tails=tails)
     context.queues.count_block(Flow.FAILED, context.catalog.columns(failed["profile"]).counts)
     for classes, positions in grouped([tuple(kind.classes) for kind in kinds], range(len(kinds))):
-        alike = failed.take(arrays.ints(positions))
+        alike = failed if len(positions) == len(failed) else failed.take(arrays.ints(positions))
         attempts.record_failed(context, alike, failures.outcome_of(classes), classes[0] if classes else "")
     if retried := failed.where(is_retried):
         # The attempts ended without crashing their workers, so the executions are no longer suspects.
@@ -69,16 +70,17 @@ def _first_began_ms(ended: ExecutionBatch) -> list[int]:
 
 def _retry_ms(context: ApplyContext, ended: ExecutionBatch, kinds: Sequence[Failure], began_ms: Sequence[int]) -> Ints:
     """Returns the time of each execution's next attempt, or _NEVER or _TOO_LATE."""
-    found = []
-    profiles, counts = context.catalog.columns(ended["profile"]).settings(), (ended["failures"] + 1).tolist()
-    for execution, profile, count, kind, first_ms in zip(
-        ended.ids.tolist(), profiles, counts, kinds, began_ms, strict=True
-    ):
-        if failures.is_last(profile, count, kind):
-            found.append(_NEVER)
-            continue
-        time_ms = context.now_ms + failures.delay_ms(profile, execution, count, kind)
-        found.append(_TOO_LATE if failures.is_too_late(profile, first_ms, time_ms) else time_ms)
+    columns, counts = context.catalog.columns(ended["profile"]), ended["failures"] + 1
+    profiles, found = columns.settings(), []
+    # The possible delays, or None without a retry. Executions that failed together share their `Failure` object.
+    known: dict[tuple[int, int, int], range | None] = {}
+    for execution, profile, count, kind in zip(ended.ids.tolist(), profiles, counts.tolist(), kinds, strict=True):
+        if (case := (id(profile), count, id(kind))) not in known:
+            known[case] = None if failures.is_last(profile, count, kind) else failures.delays_ms(profile, count, kind)
+        delays_ms = known[case]
+        found.append(context.now_ms + jittered_ms(delays_ms, execution, count) if delays_ms else _NEVER)
+    if any(traits.max_elapsed_ms for traits in columns.counts):
+        return np.where(list(map(failures.is_too_late, profiles, began_ms, found)), _TOO_LATE, arrays.ints(found))
     return arrays.ints(found)
 
 

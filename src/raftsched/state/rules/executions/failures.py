@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from raftsched.model import levels, suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
-from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
+from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -99,9 +99,15 @@ def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
 
 def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) -> int:
     """Returns the delay between this failure and the next attempt."""
+    return jittered_ms(delays_ms(profile, failures, failure), execution, failures)
+
+
+def delays_ms(profile: Profile, failures: int, failure: Failure) -> range:
+    """Returns the delays among which jitter chooses."""
+    if failure.retry_after_ms:
+        return range(failure.retry_after_ms, failure.retry_after_ms + 1)
     settings = profile.message
-    return failure.retry_after_ms or backoff_ms(
-        execution,
+    return backoffs_ms(
         failures,
         initial_ms=settings.initial_backoff_ms,
         max_ms=settings.max_backoff_ms,

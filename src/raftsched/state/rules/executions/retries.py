@@ -12,6 +12,8 @@ from raftsched.state.rules.executions.transitions import RETRY, is_in
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 
+_NO_TIME = keys.pack_id(0)
+
 
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Removes a FAILED or SNOOZED execution from the due index before its backoff has ended."""
@@ -28,7 +30,7 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
     # Clear the time of the retry. It is the first field of the *tail*, the optional end of an execution's row.
     # A tail implies an earlier attempt, so an execution that was only deferred by its job key loses its tail.
     attempted = waiting.where(waiting["token"] != 0)
-    tails = {execution: keys.pack_id(0) + tail[keys.ID_BYTES :] for execution, tail in attempted.tails.items()}
+    tails = {execution: _NO_TIME + tail[keys.ID_BYTES :] for execution, tail in attempted.tails.items()}
     pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
     context.executions.write(pending)
     make_ready(context, pending)
