@@ -127,7 +127,7 @@ class Machine:
         ready = context.ready.by_queue
         context.suspects.trim()
         if context.level >= levels.LEVEL_4:
-            context.executions.cache.fit(context.queues.total_ready + context.state.leased)
+            context.executions.cache.fit(context.queues.total_ready + context.state.leased, context.state.executions)
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners

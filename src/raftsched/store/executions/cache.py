@@ -20,6 +20,8 @@ _TAIL_OVERHEAD_BYTES = 120
 _FILTER_MASK = (1 << 18) - 1
 # A cache that is this many times as large as the backlog shrinks, which empties it.
 _OVERSIZED = 128
+# The cache provides for a backlog whose ids span up to this many times its size.
+_MOST_SPREAD = 3
 
 
 class ExecutionCache:
@@ -32,18 +34,23 @@ class ExecutionCache:
         self._records = IdCache(RECORD, FIRST_SLOTS)
         self._tails: dict[int, bytes] = {}
         self._tail_bytes = 0
+        # The newest execution when there was last no backlog.
+        self._newest_when_idle = 0
         # A Bloom filter for the ids in `_tails`, indexed by an id's low bits. It saves most lookups in that dict.
         self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
 
-    def fit(self, backlog: int) -> None:
-        """Sizes the cache for this many ready and leased executions."""
+    def fit(self, backlog: int, newest: int) -> None:
+        """Sizes the cache for this many ready and leased executions, of which none has an id above `newest`."""
         if max(KEPT_SLOTS, backlog * _OVERSIZED) < self._records.size:
             self._records.resize(KEPT_SLOTS)
-        self._grow(backlog)
+        if not backlog:
+            self._newest_when_idle = newest
+        # Executions collide if their ids lie further apart than there are slots, and fair leases leave old ones behind.
+        self._grow(max(backlog, min(newest - self._newest_when_idle, _MOST_SPREAD * backlog)))
 
-    def _grow(self, executions: int) -> None:
-        # A backlog's ids are not consecutive, so the cache gets spare slots to limit collisions.
-        if (size := min(1 << (executions * 3 // 2).bit_length(), MOST_SLOTS)) > self._records.size:
+    def _grow(self, ids: int) -> None:
+        # A large cache takes several calls to grow, so it begins early.
+        if (size := min(1 << (ids + ids // 8).bit_length(), MOST_SLOTS)) > self._records.size:
             self._records.resize(size)
 
     def row(self, execution: int) -> bytes | None:

@@ -163,9 +163,9 @@ def test_the_cache_keeps_its_executions_when_it_grows_and_is_emptied_when_it_shr
     kept.newest = 3 * cache.KEPT_SLOTS - 50
     batch, held = kept.new(100), kept.executions.cache
     held.put(batch)
-    held.fit(cache.KEPT_SLOTS)
+    held.fit(cache.KEPT_SLOTS, kept.newest)
     assert held.find(arrays.id_range(0, 4 * cache.KEPT_SLOTS))[0].items() == batch.items()
-    held.fit(0)
+    held.fit(0, kept.newest)
     assert not held.find(batch.ids)[0]
 
 
