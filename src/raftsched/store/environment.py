@@ -167,7 +167,7 @@ class Reader(Protocol):
 class Reads(Reader, Protocol):
     """A View or a Writer."""
 
-    # Caches of decoded rows, which all readers of one transaction share. Each cache's key is its class.
+    # Caches of decoded rows, which all readers of one commit or write transaction share. The key is the rows' class.
     shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
@@ -282,6 +282,8 @@ class Store:
         # The write transaction's caches of decoded rows (`Reads.shared`). Code that writes a table must also update
         # that table's cache.
         self.shared: dict[type, Any] = {}
+        # The id of the commit that was read last, with the caches that its views share, on all threads.
+        self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
@@ -351,7 +353,10 @@ class Store:
             self._readers += 1
         try:
             with self._env.begin() as txn:
-                yield View(txn, self.tables)
+                commit, shared = self._shared_by_views
+                if commit != txn.id():
+                    commit, shared = self._shared_by_views = txn.id(), {}
+                yield View(txn, self.tables, shared=shared)
         except CORRUPTION_ERRORS as error:
             self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error
@@ -465,6 +470,7 @@ class Store:
         self._env.close()
 
     def _open(self) -> None:
+        self._shared_by_views = -1, {}
         self._has_leak = False
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.

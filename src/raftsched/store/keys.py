@@ -196,8 +196,7 @@ def dead_letter(namespace: int, dead_ms: int, execution: int) -> bytes:
 
 def unpack_dead_letter(key: bytes) -> tuple[int, int, int]:
     """Returns (namespace, dead_ms, execution)."""
-    namespace, dead_ms, execution = _DEAD_LETTER.unpack(key)
-    return namespace, dead_ms, execution
+    return _DEAD_LETTER.unpack(key)
 
 
 # interned: (kind u8, name utf-8) -> id u32, and in reverse (kind + 128 u8, id u32) -> name utf-8

@@ -197,7 +197,7 @@ TEXT_LENGTH = struct.Struct(">H")
 DISCARDED = (1 << 64) - 1
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class JobRow:
     """A job's row, decoded."""
 
@@ -268,7 +268,7 @@ def pack_labels(key: bytes, values: list[bytes]) -> list[bytes]:
     return [heads[len(value)] + value for value in values]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ExecutionRow:
     """An execution's row, decoded."""
 

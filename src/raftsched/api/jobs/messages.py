@@ -41,6 +41,15 @@ def optional_timestamp(time_ms: int | None) -> Timestamp | None:
     return timestamp(time_ms) if time_ms else None
 
 
+def _time_field(time_ms: int) -> dict[str, int]:
+    """Like `timestamp`, as an argument of a message's constructor, which takes a dict three times as fast."""
+    return {"seconds": time_ms // 1000, "nanos": time_ms % 1000 * 1_000_000}
+
+
+def _optional_time_field(time_ms: int) -> dict[str, int] | None:
+    return _time_field(time_ms) if time_ms else None
+
+
 def duration(span_ms: int) -> Duration:
     seconds, ms = divmod(span_ms, 1000)
     return Duration(seconds=seconds, nanos=ms * 1_000_000)
@@ -88,12 +97,12 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         payload=record.payload,
         labels=row.labels or None,
         state=cast("job_pb2.JobState", record.state),
-        create_time=timestamp(row.created_ms),
+        create_time=_time_field(row.created_ms),
         last_execution_id=row.last_execution,
-        cancel_time=optional_timestamp(row.cancelled_ms),
+        cancel_time=_optional_time_field(row.cancelled_ms),
         etag=record.etag,
         pause_note=record.pause_note,
-        pause_time=optional_timestamp(record.paused_ms or record.completed_paused_ms),
+        pause_time=_optional_time_field(record.paused_ms or record.completed_paused_ms),
         workflow_id=record.workflow,
         parent=_parent(record.parent),
     )
@@ -136,7 +145,7 @@ def comparable_message(record: JobRecord) -> job_pb2.Job:
 def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
     if isinstance(run, rows.SkippedRow):
         return job_pb2.Run(
-            scheduled_for=timestamp(run.last_scheduled_for_ms),
+            scheduled_for=_time_field(run.last_scheduled_for_ms),
             outcome=job_pb2.RUN_OUTCOME_SKIPPED,
             skip_reason=execution_pb2.SkipReason.Name(run.reason).removeprefix("SKIP_REASON_").lower(),
             skip_count=run.count,
@@ -144,12 +153,12 @@ def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
     execution, execution_row = run
     row = rows.ExecutionRow.unpack(execution_row)
     return job_pb2.Run(
-        scheduled_for=timestamp(row.scheduled_for_ms),
+        scheduled_for=_time_field(row.scheduled_for_ms),
         outcome=cast("job_pb2.RunOutcome", row.status),
         execution_id=execution,
         attempt=row.attempt,
-        start_time=optional_timestamp(row.started_ms),
-        end_time=optional_timestamp(row.ended_ms),
+        start_time=_optional_time_field(row.started_ms),
+        end_time=_optional_time_field(row.ended_ms),
         error=main_line(row.error)[:LINE_MAX_LENGTH],
     )
 
@@ -168,18 +177,18 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
     return execution_pb2.Execution(
         id=record.id,
         job_id=row.job,
-        scheduled_for=timestamp(row.scheduled_for_ms),
+        scheduled_for=_time_field(row.scheduled_for_ms),
         state=cast("execution_pb2.ExecutionState", row.status),
         attempt=row.attempt,
         lost_leases=row.lost_leases,
-        fire_time=timestamp(row.fired_ms),
-        lease_time=optional_timestamp(row.leased_ms),
-        start_time=optional_timestamp(row.started_ms),
-        end_time=optional_timestamp(row.ended_ms),
+        fire_time=_time_field(row.fired_ms),
+        lease_time=_optional_time_field(row.leased_ms),
+        start_time=_optional_time_field(row.started_ms),
+        end_time=_optional_time_field(row.ended_ms),
         token=row.token,
         worker=record.worker,
         error=row.error,
-        retry_time=optional_timestamp(row.changed_ms) if has_retry_time else None,
+        retry_time=_optional_time_field(row.changed_ms) if has_retry_time else None,
         replayed_as=0 if row.replayed_as == rows.DISCARDED else row.replayed_as,
         discarded=row.replayed_as == rows.DISCARDED,
         cause=cast("execution_pb2.ExecutionCause", row.cause or execution_pb2.EXECUTION_CAUSE_SCHEDULE),
@@ -193,7 +202,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         queue=record.profile.queue,
         error_class=record.failure.error_class if record.failure else "",
         failure_group=record.failure.id if record.failure else "",
-        change_time=timestamp(record.change_ms),
+        change_time=_time_field(record.change_ms),
         parent=_parent(record.parent),
         children=counts_message(record.children) if record.children else None,
         waiting=execution_pb2.Waiting(signal=wait.signal, returned=wait.returned) if wait else None,
@@ -202,7 +211,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
 
 def progress_message(row: ProgressRow) -> execution_pb2.Progress:
     return execution_pb2.Progress(
-        value=row.value, total=row.total, message=row.message, attempt=row.attempt, report_time=timestamp(row.time_ms)
+        value=row.value, total=row.total, message=row.message, attempt=row.attempt, report_time=_time_field(row.time_ms)
     )
 
 
@@ -210,9 +219,9 @@ def attempt_message(row: attempt_rows.AttemptRow, output: str) -> execution_pb2.
     return execution_pb2.Attempt(
         number=row.number,
         worker=row.worker,
-        lease_time=optional_timestamp(row.leased_ms),
-        start_time=optional_timestamp(row.started_ms),
-        end_time=optional_timestamp(row.ended_ms),
+        lease_time=_optional_time_field(row.leased_ms),
+        start_time=_optional_time_field(row.started_ms),
+        end_time=_optional_time_field(row.ended_ms),
         outcome=cast("execution_pb2.AttemptOutcome", row.outcome),
         error=row.error,
         error_class=row.error_class,
@@ -223,17 +232,17 @@ def attempt_message(row: attempt_rows.AttemptRow, output: str) -> execution_pb2.
 
 def skipped_message(record: SkippedRecord) -> execution_pb2.SkippedOccurrence:
     return execution_pb2.SkippedOccurrence(
-        scheduled_for=timestamp(record.scheduled_for_ms),
+        scheduled_for=_time_field(record.scheduled_for_ms),
         reason=cast("execution_pb2.SkipReason", record.row.reason),
         count=record.row.count,
-        last_scheduled_for=timestamp(record.row.last_scheduled_for_ms),
+        last_scheduled_for=_time_field(record.row.last_scheduled_for_ms),
     )
 
 
 def occurrence_message(record: OccurrenceRecord) -> execution_pb2.Occurrence:
     occurrence = execution_pb2.Occurrence(
-        scheduled_for=timestamp(record.scheduled_for_ms),
-        last_scheduled_for=timestamp(record.last_ms),
+        scheduled_for=_time_field(record.scheduled_for_ms),
+        last_scheduled_for=_time_field(record.last_ms),
         count=record.count,
     )
     if record.execution is not None:
@@ -251,7 +260,7 @@ def dead_letter_message(record: ExecutionRecord) -> execution_pb2.DeadLetter:
         namespace=record.profile.namespace,
         handler=record.profile.handler,
         job_name=record.job_name,
-        dead_time=timestamp(record.change_ms),
+        dead_time=_time_field(record.change_ms),
     )
 
 
@@ -296,8 +305,8 @@ def _cron(schedule: command_pb2.Schedule) -> job_pb2.Cron:
         exclude=schedule.exclude,
         gap=cast("job_pb2.GapPolicy", schedule.gap or job_pb2.GAP_POLICY_SHIFT),
         fold=cast("job_pb2.FoldPolicy", schedule.fold or job_pb2.FOLD_POLICY_FIRST),
-        start=optional_timestamp(schedule.start_ms),
-        end=optional_timestamp(schedule.end_ms),
+        start=_optional_time_field(schedule.start_ms),
+        end=_optional_time_field(schedule.end_ms),
         calendars=[
             job_pb2.CalendarUse(calendar=use.calendar, rule=cast("job_pb2.CalendarRule", use.rule))
             for use in schedule.calendars

@@ -64,7 +64,7 @@ class SearchPage(Generic[Item, Position]):
 
     def _slice(self, view: View, start: Position) -> Position | None:
         """Scans from `start` until the slice's budget is used up. Returns the next position, or None at the end."""
-        end_cost, end_s = self._cost + SLICE_COST, self._clock() + SLICE_S
+        end_cost, end_s = min(self._cost + SLICE_COST, PAGE_MAX_COST), self._clock() + SLICE_S
         is_over = False
         for position, cost, found in self._scan(view, start):
             if is_over:
@@ -75,7 +75,7 @@ class SearchPage(Generic[Item, Position]):
                 if (item := self._make(view, *found)) is not None:
                     self.items.append(item)
                     self._size_bytes += item.ByteSize()
-            is_over = self._is_full() or self._cost >= end_cost or self._clock() >= end_s
+            is_over = self._cost >= end_cost or self._clock() >= end_s or (found is not None and self._is_full())
         return None
 
     def _is_full(self) -> bool:

@@ -28,7 +28,7 @@ _NEWEST_OUTCOME = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ExecutionRecord:
     """An execution with the related data that the API shows. `worker` had its newest lease, and is empty if unknown."""
 

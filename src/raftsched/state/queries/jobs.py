@@ -26,6 +26,7 @@ from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.meta import sweep_rows
 from raftsched.v1 import job_pb2
 
+_CACHED_PROFILES = 1_024
 _STATE_OF_FIRED = {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
     ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
@@ -33,7 +34,7 @@ _STATE_OF_FIRED = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class JobRecord:
     """A job with its settings and related rows. `state` is a raftsched.v1.JobState. A one-off has no `schedule`."""
 
@@ -142,7 +143,13 @@ def derived_state(view: View, job_row: bytes) -> int:
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
-    return _decoded_profile(profile_rows.read(view, profile).serialized)
+    # A profile never changes, and its id is never reused.
+    cached: dict[bytes, command_pb2.Profile] = view.shared.setdefault(command_pb2.Profile, {})
+    if (found := cached.get(profile)) is None:
+        if len(cached) >= _CACHED_PROFILES:
+            cached.clear()
+        found = cached[profile] = _decoded_profile(profile_rows.read(view, profile).serialized)
+    return found
 
 
 def lane_of(view: View, profile: bytes) -> bytes:

@@ -40,7 +40,7 @@ def pack_failed(execution_row: bytes, outcome: int, names: bytes) -> bytes:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AttemptRow:
     """How one attempt of an execution ended, decoded."""
 
@@ -57,7 +57,7 @@ class AttemptRow:
     token: int = 0
 
     @classmethod
-    def unpack(cls, value: bytes) -> "AttemptRow":
+    def unpack(cls, value: bytes, token: int = 0) -> "AttemptRow":
         texts = []
         at = ATTEMPT.size
         for _ in range(2):
@@ -66,7 +66,7 @@ class AttemptRow:
             at += 2 + size
         number, outcome, leased_ms, started_ms, ended_ms = ATTEMPT.unpack_from(value)
         worker, error_class = texts
-        return cls(number, outcome, leased_ms, started_ms, ended_ms, worker, error_class, value[at:].decode())
+        return cls(number, outcome, leased_ms, started_ms, ended_ms, worker, error_class, value[at:].decode(), token)
 
     @property
     def is_interrupted(self) -> bool:

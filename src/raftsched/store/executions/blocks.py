@@ -17,6 +17,7 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
 from itertools import accumulate, count, pairwise, repeat
+from operator import add
 
 import numpy as np
 
@@ -108,19 +109,24 @@ class Block:
     def __contains__(self, execution_key: bytes) -> bool:
         return self._find(execution_key, _HEADER.size, self._template_at) is not None
 
-    @property
+    @cached_property
     def ids(self) -> Ints:
         return arrays.unpack(self.value[_HEADER.size : self._template_at])
 
     def executions(self, positions: Ints) -> ExecutionBatch:
         """Returns the executions at these positions of `ids`."""
-        ids, value = self.ids[positions], self.value
-        records = bytearray(value[self._template_at : self._varying_at]) * len(ids)
+        return self._decoded.take(positions)
+
+    @cached_property
+    def _decoded(self) -> ExecutionBatch:
+        value = self.value
+        records = bytearray(value[self._template_at : self._varying_at]) * self.count
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
-        np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)[:, self._varying] = varying[positions]
-        with_tails = filter(self._tail_positions.__contains__, ids.tolist()) if self._tail_count else ()
-        tails = {execution: self._tail(self._tail_positions[execution]) for execution in with_tails}
-        return ExecutionBatch(ids, np.frombuffer(records, RECORD), tails)
+        np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)[:, self._varying] = varying
+        extras = id_columns.split(value[self._extras_at : self._errors_at], _EXTRA_BYTES)
+        tails = map(add, extras, self._errors.all(self._tail_count)) if extras else ()
+        with_tails = id_columns.unpack_ids(value[self._tails_at : self._extras_at])
+        return ExecutionBatch(self.ids, np.frombuffer(records, RECORD), dict(zip(with_tails, tails, strict=True)))
 
     def positions(self, wanted: Ints) -> Ints:
         ids = self.ids
@@ -156,10 +162,6 @@ class Block:
     @cached_property
     def _errors(self) -> similar_texts.Texts:
         return similar_texts.Texts(self.value[self._errors_at : self._results_at])
-
-    @cached_property
-    def _tail_positions(self) -> dict[int, int]:
-        return dict(zip(id_columns.unpack_ids(self.value[self._tails_at : self._extras_at]), count()))
 
     def _tail(self, position: int) -> bytes:
         at = self._extras_at + _EXTRA_BYTES * position

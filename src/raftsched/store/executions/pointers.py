@@ -47,11 +47,13 @@ _FILTER_BITS = 1 << 14
 
 
 class _Log:
-    """A copy of the table `pointer_log`, as two parallel columns. All readers of one transaction share it."""
+    """A copy of the table `pointer_log`, as two parallel columns. It is kept in `Reads.shared`."""
 
     def __init__(self, reads: Reads) -> None:
         entries = np.frombuffer(b"".join(reads.cursor(reads.tables.pointer_log).iternext(keys=False)), _PAIR)
         self.ids, self.pointers = arrays.Growing(entries["key"]), arrays.Growing(entries["pointer"])
+        # The numbers of the pages for which the log has an entry.
+        self.pages = set(arrays.distinct(self.ids.values // PAGE_IDS).tolist())
 
 
 class PointerReader:
@@ -72,13 +74,13 @@ class PointerReader:
         if (value := self._reads.get(self._table, keys.pack_id(page))) is None:
             return 0
         log = self._log
-        if log.ids and (at := (log.ids.values == execution).tobytes().rfind(1)) >= 0:
+        if page in log.pages and (at := (log.ids.values == execution).tobytes().rfind(1)) >= 0:
             return log.pointers.values.item(at)
         return int.from_bytes(_full(value)[offset * _NUMBER.itemsize : (offset + 1) * _NUMBER.itemsize], "little")
 
     def get_many(self, ids: Ints) -> Ints:
         pointers, log = self.in_pages(ids), self._log
-        if log.ids and len(ids):
+        if log.pages and not log.pages.isdisjoint(_pages_of(ids)):
             logged = log.ids.values
             near = ((logged >= ids.min()) & (logged <= ids.max())).nonzero()[0]
             # A filter by the low bits drops most other entries, which is far cheaper than sorting them.
@@ -132,8 +134,6 @@ class Pointers(PointerReader):
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
         self._writer = writer
-        # The numbers of the pages for which the log has an entry.
-        self._logged_pages = set(_pages_of(self._log.ids.values))
 
     @property
     def log_entries(self) -> int:
@@ -141,7 +141,7 @@ class Pointers(PointerReader):
 
     @property
     def needs_checkpoint(self) -> bool:
-        pages = len(self._logged_pages)
+        pages = len(self._log.pages)
         return self.log_entries >= max(FEWEST_ENTRIES, ENTRIES_PER_PAGE * pages) or pages >= MOST_PAGES
 
     def create(self, ids: Ints, pointers: Ints) -> None:
@@ -152,7 +152,7 @@ class Pointers(PointerReader):
         log, table = self._log, self._writer.tables.pointer_log
         log.ids.extend(ids)
         log.pointers.extend(pointers)
-        self._logged_pages.update(_pages_of(ids))
+        log.pages.update(_pages_of(ids))
         cursor = self._writer.cursor(table)
         key, value = cursor.item() if cursor.last() else (keys.pack_id(0), b"")
         if len(value) >= _LOG_ROW_BYTES:
@@ -160,7 +160,7 @@ class Pointers(PointerReader):
         self._writer.put(table, key, value + _pack_pairs(ids, pointers))
 
     def delete(self, ids: Ints) -> Ints:
-        dropped = [] if self._logged_pages.isdisjoint(_pages_of(ids)) else [self.checkpoint()]
+        dropped = [] if self._log.pages.isdisjoint(_pages_of(ids)) else [self.checkpoint()]
         return np.concatenate((*dropped, self._exchange(ids, np.zeros_like(ids))))
 
     def checkpoint(self) -> Ints:
@@ -168,7 +168,6 @@ class Pointers(PointerReader):
         ids, pointers, table = self._log.ids.values, self._log.pointers.values, self._writer.tables.pointer_log
         self._writer.delete_adjacent(table, list(self._writer.cursor(table).iternext(values=False)))
         del self._writer.shared[_Log]
-        self._logged_pages.clear()
         latest = arrays.last_positions(ids)
         # What remains in `pointers` is dropped: the earlier entries of each id, and its pointer from the page.
         pointers[latest] = self._exchange(ids[latest], pointers[latest])

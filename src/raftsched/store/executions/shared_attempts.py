@@ -10,7 +10,6 @@ segments (store/earlier/columns.py) in place of the block.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import lru_cache
 from itertools import groupby
 
@@ -84,7 +83,7 @@ def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
     for token in sorted(found, reverse=True)[:MAX_ATTEMPTS]:
         value, shared = found[token]
         if shared is None:
-            yield replace(AttemptRow.unpack(value), token=token)
+            yield AttemptRow.unpack(value, token)
         else:
             yield attempt_of(_cached_common(value), shared)
 

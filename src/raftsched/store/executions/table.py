@@ -10,7 +10,7 @@ from heapq import merge
 import numpy as np
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
-from raftsched.store import arrays, keys
+from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
@@ -21,6 +21,7 @@ from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
+_CACHED_BLOCKS = 24
 
 
 class ExecutionReader:
@@ -76,6 +77,13 @@ class ExecutionReader:
             parts.append(ExecutionBatch.of_rows(single_keys, single_rows))
         return in_order(parts, ids)
 
+    def status(self, execution: int) -> int | None:
+        """Returns an execution's stored status, or None if it does not exist. It reads no block."""
+        if pointer := self._pointers.get(execution):
+            return pointer & ((1 << STATUS_BITS) - 1)
+        row = self.earlier.get(keys.pack_id(execution))
+        return None if row is None else row[rows.EXECUTION_STATUS]
+
     def statuses(self, ids: Ints) -> Ints:
         """Returns the status of each execution, or 0 if it does not exist. It reads no block."""
         found = self._pointers.get_many(ids) & ((1 << STATUS_BITS) - 1)
@@ -109,12 +117,14 @@ class ExecutionReader:
         value = self._reads.get(self._reads.tables.execution_blocks, keys.pack_id(number))
         if value is None:
             raise StoreCorrupt(f"block {number} of the executions is missing")
-        # Consecutive reads often need the same block, so the latest one is cached. The cache compares the bytes and not
-        # the block's number, because the writer may have rewritten the block.
-        latest: Block | None = self._reads.shared.get(Block)
-        if latest is None or latest.value != value:
-            latest = self._reads.shared[Block] = Block(value)
-        return latest
+        # Consecutive reads often need the same few blocks. A cached block may be outdated by a write, so its bytes are
+        # compared.
+        cached: dict[int, Block] = self._reads.shared.setdefault(Block, {})
+        if (block := cached.get(number)) is None or block.value != value:
+            if len(cached) >= _CACHED_BLOCKS:
+                cached.clear()
+            block = cached[number] = Block(value)
+        return block
 
 
 def in_order(parts: Sequence[ExecutionBatch], ids: Ints) -> tuple[ExecutionBatch, Mask]:

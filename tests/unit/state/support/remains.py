@@ -47,7 +47,7 @@ MAY_REMAIN = {
         "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
     ),
     "a revoked token must never work again": "meta:revoked_token",
-    "caches of a bounded size": "GroupWriter._cached IdCache.* Queues.latest_count Store.shared",
+    "caches of a bounded size": "GroupWriter._cached IdCache.* Queues.latest_count Store.*shared*",
     "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
 }
 # In these tables, each kind of row is counted apart. The pattern finds the kind at the start of the key.

@@ -8,7 +8,7 @@ import heapq
 from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 
 import numpy as np
 
@@ -28,9 +28,9 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 # execution index, so that no read spans two bitmaps.
 _WINDOW = 128
 _WINDOW_COST = 15
-# A read has a high fixed cost, so a scan that uses no bitmaps reads this many ids after a window without a candidate.
-# Among candidates, the caller may stop the scan at any row, and the rest of a wide window would be read in vain.
-_WIDE_WINDOW = 512
+# A read has a high fixed cost, but the caller may stop the scan at any row, and the rest of a window is then read in
+# vain. So a scan that uses no bitmaps reads these many ids after a window without a match, and without a candidate.
+_WIDE_WINDOW, _WIDEST_WINDOW = 384, 2_048
 # The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
 _NO_IDS = arrays.ints(())
@@ -93,15 +93,11 @@ def dead_letters(
     namespace = keys.unpack_small_id(namespace_key)
     after = min(after, (matcher.until_ms, 0)) if backwards else max(after, (matcher.since_ms, 0))
     start = keys.dead_letter(namespace, *after)
-    entries = (
-        keys.unpack_dead_letter(key)
-        for key, _ in rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards)
-    )
+    found = rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards)
+    entries = map(keys.unpack_dead_letter, map(itemgetter(0), found))
     for (owner, dead_ms, execution), execution_row in _with_rows(reader, entries):
-        if owner != namespace or not matcher.overlaps(dead_ms, dead_ms):
+        if owner != namespace or not matcher.since_ms <= dead_ms < matcher.until_ms:
             return
-        if execution_row is None:
-            raise StoreCorrupt(f"execution {execution} is in the index of dead letters, but its row is missing")
         matcher.cost += LOOKUP_COST
         if matcher.matches(execution, execution_row):
             before = execution + 1 if backwards else execution - 1
@@ -110,14 +106,14 @@ def dead_letters(
             yield Step((dead_ms, execution), matcher.take_cost())
 
 
-def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes | None]]:
+def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes]]:
     """Adds each dead letter's row. The rows are read in batches. The first is smaller, since many scans end early."""
     size = _WINDOW // 2
     while some := list(islice(entries, size)):
-        ids = [execution for _, _, execution in some]
-        found, _ = reader.find(arrays.ints(ids))
-        by_id = dict(zip(found.ids.tolist(), found.rows(), strict=True))
-        yield from zip(some, map(by_id.get, ids), strict=True)
+        found, exists = reader.find(ids := arrays.ints([execution for _, _, execution in some]))
+        if len(found) < len(ids):
+            raise StoreCorrupt(f"execution {ids[~exists][0]} is in the index of dead letters, but its row is missing")
+        yield from zip(some, found.rows(), strict=True)
         size = _WINDOW
 
 
@@ -170,9 +166,10 @@ class _Search:
     def _matches(self, ids: Ints) -> Iterator[Step[int]]:
         matcher = self._matcher
         found = matcher.candidates(self._reader.find(ids)[0])
-        self._window = _WINDOW if found else _WIDE_WINDOW
+        self._window = _WIDE_WINDOW if found else _WIDEST_WINDOW
         for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
             if matcher.matches(execution, execution_row):
+                self._window = _WINDOW
                 yield Step(execution, matcher.take_cost(), (execution, execution_row))
             elif matcher.cost >= STEP_COST:
                 yield Step(execution - 1, matcher.take_cost())
@@ -191,7 +188,7 @@ class _Search:
             return self._of_kinds(self._kinds, newest)
         self._matcher.cost += _WINDOW_COST * self._window // _WINDOW
         newest = self._reader.newest_until(newest)
-        first = newest - newest % self._window
+        first = max(0, newest + 1 - self._window)
         return arrays.id_range(first, newest + 1 - first), first - 1
 
     def _of_kinds(self, kinds: list[int], newest: int) -> tuple[Ints, int]:

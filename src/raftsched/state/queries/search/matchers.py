@@ -4,13 +4,14 @@ import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name, last_execution_row
+from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name
 from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.failures import error_of, failure_of
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
@@ -23,6 +24,7 @@ FAILURE_COST = 15
 # Case folding is limited to Latin, Greek and Cyrillic letters, which fold alike in every Python version. Nodes may run
 # Pythons with different Unicode tables, and a filter must match the same items on each.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
+_STATES = tuple(map(int, ExecutionState))
 _OF_FIRED = (
     job_pb2.JOB_STATE_ACTIVE,
     job_pb2.JOB_STATE_SUCCEEDED,
@@ -81,7 +83,9 @@ class _Matcher:
             # For bytes, `find` is faster than `in`.
             if job_row.find(packed) < 0:
                 return False
-        is_misnamed = self._name_part and self._name_part not in _folded(rows.job_name(job_row))
+        is_misnamed = self._name_part and (
+            job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME or self._name_part not in _folded(rows.job_name(job_row))
+        )
         if is_misnamed and not (self._step_part and self._step_matches(keys.unpack_id(job_key))):
             return False
         if not self._labels:
@@ -104,6 +108,7 @@ class JobMatcher(_Matcher):
         self._state = wanted.state
         self._last_outcomes = frozenset(wanted.last_outcomes)
         self._only_recurring = wanted.recurring
+        self._executions = ExecutionReader(view)
 
     def matches(self, job_key: bytes, job_row: bytes) -> bool:
         self.cost += 1
@@ -132,8 +137,8 @@ class JobMatcher(_Matcher):
 
     def _outcome_matches(self, job_row: bytes) -> bool:
         self.cost += DECODE_COST
-        execution_row = last_execution_row(self._view, job_row)
-        return execution_row is not None and execution_row[rows.EXECUTION_STATUS] in self._last_outcomes
+        last = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+        return last > 0 and self._executions.status(last) in self._last_outcomes
 
 
 class ExecutionMatcher(_Matcher):
@@ -144,9 +149,9 @@ class ExecutionMatcher(_Matcher):
 
     def __init__(self, view: View, wanted: execution_pb2.ExecutionFilter, *, needs_error: bool = False) -> None:
         super().__init__(view, wanted)
-        self._wanted = wanted
-        self._states = frozenset(map(int, wanted.states or ExecutionState))
-        self._has_state = np.array([status in self._states for status in range(max(ExecutionState) + 1)])
+        self._wanted, self._only_unresolved = wanted, wanted.unresolved
+        self._states = frozenset(wanted.states[:] or _STATES)
+        self._has_state = np.array([status in self._states for status in range(max(_STATES) + 1)])
         self.jobs = {wanted.job_id} if wanted.job_id else None
         if wanted.job_name:
             self.jobs = jobs_of_name(view, wanted.namespace, wanted.job_name)
@@ -189,10 +194,12 @@ class ExecutionMatcher(_Matcher):
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
         self.cost += 1
+        if self._names and self._profiles.get(execution_row[rows.EXECUTION_PROFILE]) is False:
+            return False
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
             and execution_row.startswith(self._job_keys)
-            and not (self._wanted.unresolved and execution_index.is_resolved(execution_row))
+            and not (self._only_unresolved and execution_index.is_resolved(execution_row))
             and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
             and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
