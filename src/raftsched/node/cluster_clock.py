@@ -50,6 +50,8 @@ class ClusterClock:
 
     def __init__(self, clock: Clock, *, members: int, bound_ms: int = BOUND_MS) -> None:
         self._clock = clock
+        # Not wrapped in a method, because it is called at each access to the store.
+        self.monotonic = clock.monotonic
         self._members = members
         self._bound_ms = bound_ms
         self._lock = threading.Lock()
@@ -68,10 +70,6 @@ class ClusterClock:
         self._reports: dict[int, deque[tuple[float, float]]] = {}
         # When to log next that the clocks disagree. None while they agree, or too few nodes have reported.
         self._log_undecided_s: float | None = None
-
-    def monotonic(self) -> float:
-        """Returns seconds since an arbitrary start."""
-        return self._clock.monotonic()
 
     def wall_ms(self) -> int:
         """Returns the time that this node believes, in milliseconds since the epoch."""

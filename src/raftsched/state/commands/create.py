@@ -7,6 +7,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ticks import SHORTEST_LOOKBACK
 from raftsched.state.results import Done, JobsCreated, KeyConflict
 from raftsched.state.rules.creation.checks import (
     Profiles,
@@ -126,12 +127,17 @@ def _note_needed_ticks(
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
     """Records which ticks the new jobs need, so that the leader computes them in time and does not omit them."""
+    for pending in schedules:
+        if pending is not None and pending.first_tick_ms is None:
+            outages.pin(context, pending.schedule, context.now_ms)
+    # Profiles that differ only in tenant or concurrency key share one message.
+    distinct = {id(profile): profile for profile in profiles}.values()
+    if all(outages.lookback_of(profile) == SHORTEST_LOOKBACK for profile in distinct):
+        return
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
         if pending is None:
             continue
         outages.note_settings(context, pending.schedule, profiles[at])
-        if pending.first_tick_ms is None:
-            outages.pin(context, pending.schedule, context.now_ms)
         if profiles[at].jitter_around:
             context.ticks.note_early(pending.schedule, profiles[at].jitter_ms)

@@ -35,11 +35,16 @@ _MAX_EDGES_READ = 32
 
 def note_settings(context: ApplyContext, schedule: Schedule, settings: command_pb2.Profile) -> None:
     """Widens the schedule's lookback for a job that gets this schedule or these settings."""
+    lookback = lookback_of(settings)
+    if lookback != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.LEVEL_4:
+        context.ticks.widen_lookback(schedule.id, lookback)
+
+
+def lookback_of(settings: command_pb2.Profile) -> Lookback:
     ticks = catch_up.max_ticks_to_run(settings)
     if settings.catch_up_window_ms:
         ticks = min(ticks, settings.catch_up_window_ms // SECOND_MS + 1)
-    if (ticks, settings.jitter_ms) != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.LEVEL_4:
-        context.ticks.widen_lookback(schedule.id, Lookback(ticks, settings.jitter_ms))
+    return Lookback(ticks, settings.jitter_ms)
 
 
 def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
