@@ -2,12 +2,14 @@
 
 import random
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Result
+from raftsched.state.rules.executions import completions
 from raftsched.v1 import worker_pb2
 from tests.unit.api.apply.support import downstream, lease, outcomes, run_all
 from tests.unit.api.support import Api
@@ -112,3 +114,14 @@ async def test_updating_an_upstream_starts_no_downstream_that_the_same_call_prun
     assert run_all(api, 60) == [("x", 120)]
     assert await outcomes(sdk, [root("a"), root("x")]) == {"a": "UPDATED", "x": "UNCHANGED", "join": "PRUNED"}
     assert not [one async for one in sdk.executions(3)]
+
+
+async def test_a_prune_cancels_the_unstarted_executions_of_all_roots_as_one_batch(api: Api, sdk: Client) -> None:
+    roots = [Node(f"r{number}", JobSpec("h", cron="* * * * *")) for number in range(20)]
+    await outcomes(sdk, [WorkflowSpec("wide", [*roots, Node("last", JobSpec("h"), depends_on=["r0", "r1"])])])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    with patch.object(completions, "ended", wraps=completions.ended) as ended:
+        assert await outcomes(sdk, []) == {"wide": "PRUNED"}
+    assert [len(call.args[1]) for call in ended.call_args_list] == [len(roots)]
+    assert run_all(api, 60) == []

@@ -11,9 +11,10 @@ A *root* is a job without upstreams. A *predecessor* is an earlier job or workfl
 from collections.abc import Iterator, Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.executions.revoke import revoke, revoke_all
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import overlap
@@ -62,22 +63,27 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
-    for job_key, job_row in jobs.items():
-        retired.set_flag(
-            context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
-        )
-        operation_queue.wake_retirement(context, job_key)
-        # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
-        if is_single or job_key in roots:
-            backfills.cancel_running(context, job_key)
-            overlap.skip_queued(context, job_key, job_row, _CANCELLED)
-        if is_single and _cancel_unstarted(context, job_key, job_row):
-            continue
-        if retirement.is_recurring(job_row):
-            _revoke_unstarted(context, unstarted.get(job_key, ()))
-            schedule_end.end_schedule(context, job_key, job_row, _CANCELLED)
-        else:
-            retirement.stop_one_off(context, declared, job_key, job_row)
+    # Cancelling executions one by one is slow, but that order of writes is part of level 3's digest.
+    for group in [[*jobs]] if context.level >= levels.LEVEL_4 else ([job_key] for job_key in jobs):
+        for job_key in group:
+            retired.set_flag(
+                context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
+            )
+            operation_queue.wake_retirement(context, job_key)
+            # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
+            if is_single or job_key in roots:
+                backfills.cancel_running(context, job_key)
+                overlap.skip_queued(context, job_key, jobs[job_key], _CANCELLED)
+        recurring = [job_key for job_key in group if retirement.is_recurring(jobs[job_key])]
+        _revoke_unstarted(context, [one for job_key in recurring for one in unstarted.get(job_key, ())])
+        for job_key in group:
+            job_row = jobs[job_key]
+            if is_single and _cancel_unstarted(context, job_key, job_row):
+                continue
+            if retirement.is_recurring(job_row):
+                schedule_end.end_schedule(context, job_key, job_row, _CANCELLED)
+            else:
+                retirement.stop_one_off(context, declared, job_key, job_row)
     # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled. The
     # run then counts as begun.
     has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
@@ -140,6 +146,9 @@ def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def _revoke_unstarted(context: ApplyContext, executions: Sequence[unfinished.Execution]) -> None:
-    for execution_key, execution_row in executions:
-        if unfinished.is_unstarted(execution_row):
+    unstarted = [one for one in executions if unfinished.is_unstarted(one[1])]
+    if context.level >= levels.LEVEL_4:
+        revoke_all(context, unstarted, worker_pb2.CANCEL_REASON_REQUESTED)
+    else:
+        for execution_key, execution_row in unstarted:
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
