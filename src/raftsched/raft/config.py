@@ -6,6 +6,7 @@ from pathlib import Path
 
 from raftsched.model.errors import InvalidField
 
+APPLY_SLICE_MS = 100
 MIB = 1 << 20
 
 
@@ -39,7 +40,7 @@ class RaftConfig:
     # A leader steps down after this long without responses from a majority (etcd's CheckQuorum).
     leader_fallback_ms: int = 2_000
     # While an entry is being applied, messages are exchanged this often.
-    apply_slice_ms: int = 100
+    apply_slice_ms: int = APPLY_SLICE_MS
 
     # The size limits of a log entry. Operations estimate the cost of applying it, such as the number of jobs that it
     # creates. Bytes measure the cost for disk and network.

@@ -52,6 +52,10 @@ class Writer:
         self._hash = hashlib.sha256()
         return digest
 
+    def allow_preemption(self) -> None:
+        """Call it in a long loop that does not access the store; see `Store.preempt`."""
+        self._store.preempt()
+
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         return self._store.write.get(key, None, table)
 

@@ -35,7 +35,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
         if len(getattr(command, field)) != count * size:
             raise InvalidField(f"is not {size} bytes for each job", field=field)
     profiles = check_profiles(create)
-    jobs = columns(create)
+    jobs = columns(context.writer, create)
     if create.schedules or create.nodes or create.key or any(jobs.names):
         raise InvalidField(
             "must contain only one-off jobs without names, and no workflow or idempotency key for the whole batch",

@@ -176,7 +176,7 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
     (message,) = job_checks.check_profiles(settings)
     for number, new in enumerate(settings.schedules):
         job_checks.check_schedule(context, number, new)
-    job_checks.check_jobs(context, job_columns.columns(settings), settings, [message])
+    job_checks.check_jobs(context, job_columns.columns(context.writer, settings), settings, [message])
     state = job_row[rows.JOB_STATE]
     if state in _FINAL_STATES:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
@@ -350,7 +350,9 @@ def _change_schedule(
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
     (pending,) = (
-        new_jobs.intern_schedules(context, settings, job_columns.columns(settings)) if settings.schedules else (None,)
+        new_jobs.intern_schedules(context, settings, job_columns.columns(context.writer, settings))
+        if settings.schedules
+        else (None,)
     )
     if pending is not None:
         new_schedule = keys.pack_small_id(pending.schedule.id)

@@ -69,6 +69,7 @@ class Executions(ExecutionReader):
     # --- reading ---
 
     def get(self, execution_key: bytes) -> bytes | None:
+        self._writer.allow_preemption()
         return (
             self._staged(execution_key) or self.cache.row(int.from_bytes(execution_key)) or super().get(execution_key)
         )

@@ -65,13 +65,13 @@ def _upload_of(context: ApplyContext, command: command_pb2.SpawnChildren, stored
     return stored
 
 
-def _columns(create: command_pb2.CreateJobs) -> JobColumns:
-    return columns(create) if create.jobs else packed_columns(create)
+def _columns(context: ApplyContext, create: command_pb2.CreateJobs) -> JobColumns:
+    return columns(context.writer, create) if create.jobs else packed_columns(context.writer, create)
 
 
 def _check_page(context: ApplyContext, create: command_pb2.CreateJobs, parent_row: bytes) -> int:
     """Returns the number of jobs. Raises InvalidField unless they can be created at any later time."""
-    jobs = _columns(create)
+    jobs = _columns(context, create)
     if not jobs.profiles:
         return 0
     if len(jobs.profiles) > limits.SPAWN_PAGE_MAX_JOBS:
@@ -119,7 +119,7 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> None:
     spawn = families.get_spawn(context.writer, *keys.unpack_pair(item))
     value = _take_page(context, upload)
     page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
-    jobs = _columns(page.create_jobs)
+    jobs = _columns(context, page.create_jobs)
     if (arrived_ms := keys.unpack_id(value[: keys.ID_BYTES])) > context.now_ms:
         # The clock has been set back since the page arrived.
         due_ms = [

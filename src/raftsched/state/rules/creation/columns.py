@@ -12,6 +12,7 @@ from operator import add
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.store import rows
+from raftsched.store.writer import Writer
 
 # A job's row stores the length of a label's key in one byte, and the length of its value in two.
 _LABEL_MAX_BYTES, _VALUE_MAX_BYTES = 0xFF, 0xFFFF
@@ -48,7 +49,7 @@ class JobColumns:
         )
 
 
-def columns(command: command_pb2.CreateJobs) -> JobColumns:
+def columns(writer: Writer, command: command_pb2.CreateJobs) -> JobColumns:
     """Returns the jobs of `command.jobs`, which has one message per job. Raises InvalidField."""
     jobs = command.jobs[:]
     return JobColumns(
@@ -57,12 +58,12 @@ def columns(command: command_pb2.CreateJobs) -> JobColumns:
         [job.due_ms for job in jobs],
         [job.name for job in jobs],
         [job.payload for job in jobs],
-        [_labels_of_job(number, job.labels) if job.labels else b"" for number, job in enumerate(jobs)],
+        [_labels_of_job(writer, number, job.labels) if job.labels else b"" for number, job in enumerate(jobs)],
         frozenset(number for number in command.delayed if number < len(jobs)),
     )
 
 
-def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
+def packed_columns(writer: Writer, command: command_pb2.CreateJobs) -> JobColumns:
     """Returns the jobs of `command.packed`, the compact form of a batch with one list per field.
 
     Raises InvalidField.
@@ -80,12 +81,13 @@ def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
         packed.due_ms[:],
         packed.names[:],
         packed.payloads[:],
-        _labels_of_columns(packed.labels, count),
+        _labels_of_columns(writer, packed.labels, count),
         frozenset(number for number in command.delayed if number < count),
     )
 
 
-def _labels_of_job(number: int, labels: Mapping[str, str]) -> bytes:
+def _labels_of_job(writer: Writer, number: int, labels: Mapping[str, str]) -> bytes:
+    writer.allow_preemption()
     try:
         return rows.pack_job_tail("", [(key, labels[key]) for key in labels])
     except (OverflowError, struct.error):
@@ -95,11 +97,12 @@ def _labels_of_job(number: int, labels: Mapping[str, str]) -> bytes:
         ) from None
 
 
-def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:
+def _labels_of_columns(writer: Writer, label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:
     if any(one.key >= following.key for one, following in pairwise(label_columns)):
         raise InvalidField("must be sorted by key, without duplicates", field="packed.labels")
     labels, every_job = [b""] * count, list(range(count))
     for column in label_columns:
+        writer.allow_preemption()
         key, numbers, texts = column.key.encode(), column.jobs[:], column.values[:]
         is_for_all = numbers == every_job
         if not 0 < len(texts) == len(numbers) or not (is_for_all or _are_jobs(numbers, count)):
