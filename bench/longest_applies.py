@@ -2,14 +2,15 @@
 
     python -m bench.longest_applies [--case NAME] [--lanes COUNT]
 
-While a node applies a command, heartbeats and all job starts wait. The program takes a few minutes, and prints one
-JSON object per case. The exit code is 1 if any command took more than 250 ms.
+While a node applies a command, all other commands wait. The program takes a few minutes, and prints one
+JSON object per case. The exit code is 1 if any `slice_ms` is above 250.
 
 Output fields:
 * items: the number of jobs, executions or dependency edges in the case.
 * commands: the number of log entries that were needed to process all items.
 * ms, rows: the CPU time of the slowest of these entries, and the number of rows that it wrote. Cases with
   large batches or backlogs count each commit as an entry without rows; backlogs also a full garbage collection.
+* slice_ms: the longest CPU time without a preemption, which is how long Raft's heartbeats wait.
 """
 
 import argparse
@@ -78,8 +79,8 @@ def create_with_a_schedule_each(bench: Bench) -> int:
     return _largest_batch(bench, lambda n: {"cron": {"expression": f"{n % 60} {n // 60 % 60} {n // 3_600} * * *"}})
 
 
-def _labelled(number: int) -> dict[str, Any]:
-    return {"name": f"n{number}", "labels": {f"l{label}": f"v{number}" for label in range(16)}}
+def _labelled(number: int, count: int = 16) -> dict[str, Any]:
+    return {"name": f"n{number}", "labels": {f"l{label}": f"v{number}" for label in range(count)}}
 
 
 @case
@@ -90,6 +91,15 @@ def create_with_a_queue_each(bench: Bench) -> int:
 @case
 def create_with_hashed_schedules(bench: Bench) -> int:
     return _largest_batch(bench, lambda n: {"cron": {"expression": "H H * * *"}, **_labelled(n)})
+
+
+@case
+def create_with_everything_each(bench: Bench) -> int:
+    def job(n: int) -> dict[str, Any]:
+        own = {"queue": f"q{n}", "concurrency_key": f"k{n}", **_labelled(n, limits.LABELS_MAX_COUNT)}
+        return {"cron": {"expression": f"{n % 60} {n // 60 % 60} {n // 3_600} * * *"}, **own}
+
+    return _largest_batch(bench, job)
 
 
 def _send_to_used_keys(bench: Bench, *, is_leased: bool) -> int:
@@ -171,6 +181,30 @@ def _replace_workflow(upstreams: Sequence[Sequence[int]], bench: Bench) -> int:
 
 CASES["replace_workflow"] = partial(_replace_workflow, tree())
 CASES["replace_workflow_of_roots"] = partial(_replace_workflow, [[]] * limits.WORKFLOW_MAX_NODES)
+
+
+def _triggered_roots(bench: Bench) -> command_pb2.Declaration:
+    declared = command_pb2.Declaration(kind=apply_pb2.RESOURCE_KIND_WORKFLOW, namespace="default", name="daily")
+    create = _workflow_command(bench, [[]] * limits.WORKFLOW_MAX_NODES, DAY_MS)
+    bench.do(command_pb2.Ensure(declaration=declared, guard=guard(bench.machine.view(), declared), create=create))
+    declared.id, declared.count = 1, limits.WORKFLOW_MAX_NODES
+    bench.start_measuring()
+    bench.do(command_pb2.TriggerWorkflow(workflow={"id": declared.id}))
+    return declared
+
+
+@case
+def trigger_workflow_of_roots(bench: Bench) -> int:
+    return _triggered_roots(bench).count
+
+
+@case
+def prune_triggered_workflow_of_roots(bench: Bench) -> int:
+    declared = _triggered_roots(bench)
+    bench.start_measuring()
+    bench.do(command_pb2.Ensure(declaration=declared, guard=guard(bench.machine.view(), declared), prunes=True))
+    bench.finish_dependency_work()
+    return declared.count
 
 
 @case
@@ -622,7 +656,7 @@ def main() -> int:
     longest = 0.0
     for name in arguments.case or cases:
         result = run(cases[name])
-        longest = max(longest, result["ms"])
+        longest = max(longest, result["slice_ms"])
         print(json.dumps({"case": name, **result}), flush=True)
     return 1 if longest > AIM_MS else 0
 

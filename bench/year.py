@@ -11,7 +11,6 @@ import asyncio
 import gc
 import json
 import os
-import pprint
 import sys
 import tempfile
 import time
@@ -22,6 +21,7 @@ from typing import Any
 from bench.support.company import START_MS, Company
 from bench.support.machine import describe_run
 from bench.support.memory import private_bytes
+from bench.support.single_machine import Bench, ack
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.store.environment import TABLE_NAMES
@@ -30,6 +30,7 @@ BOUND_PERCENT = 10.0
 JUDGED = ("store_bytes", "memory_bytes", "relative_cpu")
 # A month is as long as the default retention, so the second month is the first that removes as much as it adds.
 MONTH_HOURS = 30 * 24
+CALIBRATE_EVERY_HOURS = 5
 # By default, the audit trail, the change feed and the resolved alerts take a year or more to fill under this load.
 KEEP_A_MONTH = RetentionSettings(audit_age_ms=MONTH_HOURS * HOUR_MS, event_age_ms=MONTH_HOURS * HOUR_MS)
 # The hours, counted from the start, in which the node is down: six in the fifth month, and a day in the ninth.
@@ -42,11 +43,13 @@ async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_
     company, measured = Company(directory, retention), []
     try:
         for month in range(months):
-            began_s, before, calibration_s = time.process_time(), company.ended, 0.0
+            before, cpu_s, calibration_s = company.ended, 0.0, 0.0
             for hour in range(month * MONTH_HOURS, (month + 1) * MONTH_HOURS):
+                began_s = time.process_time()
                 await (company.stop() if hour in OUTAGE_HOURS else company.run_hour(START_MS + hour * HOUR_MS))
-                calibration_s += _calibrate()
-            cpu_s, executions = time.process_time() - began_s - calibration_s, company.ended - before
+                cpu_s += time.process_time() - began_s
+                calibration_s += _calibrate(directory) if hour % CALIBRATE_EVERY_HOURS == 0 else 0
+            executions = company.ended - before
             costs = {
                 "executions": executions,
                 "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1),
@@ -59,11 +62,18 @@ async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_
     return measured
 
 
-def _calibrate() -> float:
-    """Returns the CPU time of a fixed piece of work, which changes only with the speed of a shared machine."""
-    began_s = time.thread_time()
-    pprint.pformat({f"job-{number}": [number] * 3 for number in range(60)})
-    return time.thread_time() - began_s
+def _calibrate(directory: Path) -> float:
+    """Returns the CPU time of a fixed piece of work, which changes only with the speed of a shared machine.
+
+    The work is a few executions on a new store. A small loop would not do: programs that compete for the processor's
+    caches slow it down less than they slow a node.
+    """
+    with tempfile.TemporaryDirectory(dir=directory) as scratch:
+        bench = Bench(Path(scratch))
+        for _ in range(3):
+            bench.do(ack(bench.create_and_lease(20)[1]))
+        bench.machine.close()
+    return bench.total_s
 
 
 def _sizes(company: Company, directory: Path) -> Month:

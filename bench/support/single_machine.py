@@ -11,9 +11,11 @@ from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.leader_duties import TICK_LIMIT
 from raftsched.dispatch.lease_loop import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
+from raftsched.raft.config import APPLY_SLICE_MS
 from raftsched.state.results import Leased, Rejected, Result
 from raftsched.v1 import job_pb2
 
+_SLICE_S = APPLY_SLICE_MS / 1_000
 DAY_MS = 24 * 3_600_000
 
 
@@ -29,6 +31,8 @@ class Bench:
         self._spent: list[tuple[float, int]] = []
         # The total CPU time of those entries.
         self.total_s = 0.0
+        # The CPU time at which the current slice of an entry began, and the longest slice or other step so far.
+        self._slice_began_s = self._longest_slice_s = 0.0
 
     def do(self, operation: Any) -> Result:
         """Applies one operation, such as a `Fire` message, in a separate entry. Asserts that it is not rejected."""
@@ -60,17 +64,30 @@ class Bench:
         entry = command_pb2.Entry(now_ms=self.now_ms, commands=commands).SerializeToString()
         self._index += 1
         rows = self.machine.dirty_ops
-        began = time.process_time()
+        began = self._slice_began_s = time.process_time()
+        self._slice_end_s = time.monotonic() + _SLICE_S
+        self.machine.set_preemption(self._preempt_if_due)
         effects = self.machine.apply_entry(self._index, 1, entry)
+        self.machine.set_preemption(lambda: None)
+        self._end_slice()
         took_s = time.process_time() - began
         self.total_s += took_s
         self._spent.append((took_s, self.machine.dirty_ops - rows))
         return list(effects.results)
 
+    def _preempt_if_due(self) -> None:
+        if time.monotonic() >= self._slice_end_s:
+            self._end_slice()
+
+    def _end_slice(self) -> None:
+        self._longest_slice_s = max(self._longest_slice_s, time.process_time() - self._slice_began_s)
+        self._slice_began_s, self._slice_end_s = time.process_time(), time.monotonic() + _SLICE_S
+
     def measure(self, step: Callable[[], object]) -> None:
         """Times a step that applies no entry, such as a commit."""
-        began = time.process_time()
+        began = self._slice_began_s = time.process_time()
         step()
+        self._end_slice()
         self._spent.append((time.process_time() - began, 0))
 
     def restart(self) -> None:
@@ -82,12 +99,17 @@ class Bench:
         """Commits, and discards the timings so far, so that the setup is not measured."""
         self.machine.commit()
         self._spent.clear()
-        self.total_s = 0.0
+        self.total_s = self._longest_slice_s = 0.0
 
     def spent(self) -> dict[str, float]:
-        """Returns the CPU time and rows of the slowest measured entry, and the number of measured entries."""
+        """Returns the CPU time and rows of the slowest measured entry, the number of entries, and the longest slice."""
         seconds, rows = max(self._spent)
-        return {"ms": round(seconds * 1_000, 1), "rows": rows, "commands": len(self._spent)}
+        return {
+            "ms": round(seconds * 1_000, 1),
+            "rows": rows,
+            "commands": len(self._spent),
+            "slice_ms": round(self._longest_slice_s * 1_000, 1),
+        }
 
     # Helpers for common commands.
 
