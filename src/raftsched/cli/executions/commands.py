@@ -192,7 +192,7 @@ def _attempt_row(attempt: Attempt) -> tuple[Any, ...]:
     )
 
 
-def print_executions(executions: list[Execution]) -> None:
+def print_executions(executions: list[Execution], *, has_run: bool) -> None:
     """Prints the table of executions for `job history`."""
     print_table(
         ("execution", "scheduled for", "state", "attempt", "started", "took", "worker", "error"),
@@ -210,7 +210,7 @@ def print_executions(executions: list[Execution]) -> None:
             )
             for one in executions
         ),
-        empty="the job has not run yet",
+        empty="retention has removed the job's executions" if has_run else "the job has not run yet",
     )
 
 

@@ -239,7 +239,7 @@ def history(connection: Connection, job_id: int | str | None, name: str | None, 
     if connection.as_json:
         print_json({"job_id": found.id, "executions": executions, "skipped": skipped})
         return
-    print_executions(executions)
+    print_executions(executions, has_run=bool(found.last_execution_id))
     if skipped:
         _print_skipped(skipped)
 

@@ -61,10 +61,14 @@ def occurrences(
     if connection.as_json:
         print_json({"job_id": found.id, "occurrences": shown})
         return
+    if start or end:
+        empty = "nothing came due in that time, or retention has removed it"
+    else:
+        empty = "retention has removed the job's runs" if found.last_execution_id else "nothing has come due yet"
     print_table(
         ("scheduled for", "to", "count", "outcome", "execution", "started", "cause"),
         _rows(shown),
-        empty="nothing came due in that time" if start or end else "nothing has come due yet",
+        empty=empty,
     )
 
 

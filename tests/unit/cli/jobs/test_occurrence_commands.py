@@ -50,3 +50,14 @@ def test_the_history_shows_the_newest_skips_where_there_are_more(cli: CommandLin
     found = cli.document("job", "history", job, "--limit", "2")["skipped"]
     assert [one["scheduled_for"] for one in found] == [one["scheduled_for"] for one in reversed(skipped[1:])]
     cli.text("job", "delete", job)
+
+
+def test_an_empty_history_says_whether_retention_has_emptied_it(cli: CommandLine) -> None:
+    create = ("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", '{"command": "true"}')
+    job = str(cli.document(*create, "--cron", "@yearly", "--keep-for", "1s")["id"])
+    assert "has not run yet" in cli.text("job", "history", job)
+    assert "nothing has come due yet" in cli.text("job", "occurrences", job)
+    cli.text("job", "trigger", job)
+    until(lambda: "retention has removed" in cli.text("job", "history", job), "the execution has expired")
+    assert "retention has removed" in cli.text("job", "occurrences", job)
+    cli.text("job", "delete", job)
