@@ -43,6 +43,7 @@ from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
+from raftsched.store.files.prefetch import Prefetcher
 from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
@@ -72,6 +73,7 @@ class ApplyContext:
         self.job_metrics = job_metrics or JobMetrics()
         self.node_id = node_id
         self.writer = Writer(store)
+        self.prefetcher = Prefetcher(store.path / "data.mdb")
         self.tables = store.tables
         value = self.writer.get(self.tables.meta, meta_keys.META_STATE)
         # The id counters, the totals, and the applied index with its digest. Machine.commit stores this row.

@@ -15,7 +15,6 @@ import lmdb
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
-from raftsched.store.files.prefetch import Prefetcher
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -33,7 +32,6 @@ class Writer:
         self._store = store
         self.tables: Tables = store.tables
         self.shared = store.shared
-        self.prefetcher = Prefetcher(store.path / "data.mdb")
         self._tags = store.tags
         # The running hash of the writes since the last `take_digest`.
         self._hash = hashlib.sha256()

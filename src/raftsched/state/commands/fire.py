@@ -48,7 +48,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         make_retries_ready(context, taken.retries)
     if len(taken.jobs):
         # The payloads are prefetched for the leases, which will meet these jobs in a far more scattered order.
-        with context.writer.prefetcher.batch(taken.jobs, "job_heads", "payloads"):
+        with context.prefetcher.batch(taken.jobs, "job_heads", "payloads"):
             heads = JobHeads(context.writer, taken.jobs)
         if not arrays.all_true(heads.records["state"] == rows.JOB_WAITING):
             raise ImpossibleState("a job is in the due index although its state is not WAITING")

@@ -180,9 +180,10 @@ class Pointers(PointerReader):
         self._writer.note(self._table, _pack_pairs(ids, pointers))
         former = np.empty_like(pointers)
         pages, offsets = np.divmod(ids, PAGE_IDS)
-        for start, stop in arrays.runs(pages):
-            key, places = keys.pack_id(pages.item(start)), offsets[start:stop]
-            page = np.frombuffer(bytearray(_full(self._writer.get(self._table, key))), _NUMBER)
+        page_keys = arrays.as_keys(pages[arrays.run_starts(pages)])
+        stored = map(self._writer.cursor(self._table).get, page_keys)
+        for key, value, (start, stop) in zip(page_keys, stored, arrays.runs(pages), strict=True):
+            page, places = np.frombuffer(bytearray(_full(value)), _NUMBER), offsets[start:stop]
             former[start:stop], page[places] = page[places], pointers[start:stop]
             self._put_page(key, page)
         return former

@@ -209,9 +209,10 @@ class Executions(ExecutionReader):
 
     def _unreference(self, dropped: Ints) -> None:
         writer, tables = self._writer, self._writer.tables
-        for number, count in arrays.counts_by_value(dropped >> STATUS_BITS).items():
-            key = keys.pack_id(number)
-            stored = writer.get(tables.block_references, key)
+        counts = arrays.counts_by_value(dropped >> STATUS_BITS)
+        block_keys = list(map(keys.pack_id, counts))
+        references = writer.get_each(tables.block_references, block_keys)
+        for (number, count), key, stored in zip(counts.items(), block_keys, references, strict=True):
             if left := (keys.unpack_id(stored) if stored else self._block(number).count) - count:
                 writer.put(tables.block_references, key, keys.pack_id(left))
             else:

@@ -1,1 +1,1 @@
-"""Works on LMDB's files directly: structure checks, disk space, durable renames, and the format of backups."""
+"""Works on LMDB's files directly: structure checks, disk space, the page cache, durable renames, and backups."""

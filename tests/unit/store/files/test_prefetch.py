@@ -26,6 +26,7 @@ class Disk:
 
     def __init__(self, store: Store) -> None:
         self.store, self.writer, self.read_bytes = store, Writer(store), 0
+        self._prefetcher = prefetch.Prefetcher(store.path / "data.mdb")
         self._pages: list[bytes] = []
 
     def advise(self, descriptor: int, start: int, size: int, _advice: int) -> None:
@@ -33,7 +34,7 @@ class Disk:
 
     def leaves_for(self, jobs: list[int], *, reads_bytes: int = 1 << 20) -> list[bytes]:
         self._pages = []
-        with self.writer.prefetcher.batch(arrays.ints(jobs), "job_heads", "payloads"):
+        with self._prefetcher.batch(arrays.ints(jobs), "job_heads", "payloads"):
             self.read_bytes += reads_bytes
         # The eleventh byte is the kind of page.
         return [page for page in self._pages if page[10] == 2]
