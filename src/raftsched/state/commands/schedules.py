@@ -56,11 +56,9 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
-    if not context.rewind.phase and not first_ms:
-        # No old ticks are deleted during the repair after a clock rewind. Jobs that the repair has not reached yet need
-        # all ticks since the time that the clock was set back to. Nor is it worth trying right after an outage, when
-        # jobs still wait for old ticks.
-        _trim(context, schedule)
+    # Trimming is not worth trying right after an outage, when jobs still wait for old ticks.
+    if not first_ms:
+        trim(context, schedule)
     return Done()
 
 
@@ -160,14 +158,17 @@ def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> Non
         completion.complete(context, key[keys.AWAITING_TICKS_JOB], job_row)
 
 
-def _trim(context: ApplyContext, schedule: Schedule) -> None:
+def trim(context: ApplyContext, schedule: Schedule) -> None:
     """Deletes the schedule's old ticks that no job can need any more.
 
     A waiting job needs the ticks from its next one on. Jitter puts that tick at most JITTER_MAX_MS before the job's due
     time, so ticks are kept from that long before the earliest due time of any job. A paused job needs the latest past
     tick, or the latest CATCH_UP_MAX ticks if its catch-up policy runs several missed ticks. Nothing is deleted while a
-    job of the schedule is awaiting ticks.
+    job of the schedule is awaiting ticks, or during the repair after a clock rewind: jobs that the repair has not
+    reached yet need all ticks since the time that the clock was set back to.
     """
+    if context.rewind.phase:
+        return
     cursor = context.writer.cursor(context.tables.awaiting_ticks)
     prefix = keys.pack_small_id(schedule.id)
     if cursor.set_range(prefix) and cursor.key().startswith(prefix):

@@ -43,6 +43,17 @@ def test_ticks_after_the_boundary_are_replaced(node: Node) -> None:
     assert node.machine.schedules_to_replace("2026b", 10) == []
 
 
+def test_a_table_that_is_replaced_and_never_extended_loses_its_old_ticks(node: Node) -> None:
+    month = 30 * 24 * 60
+    (job,) = jobs(node, [10, 20, 30, 2 * month])
+    run_until(node, 30)
+    node.now_ms = minute(month)
+    node.do(replace(month + 1, [month + 5, 3 * month]))
+    assert ticks(node) == [30, month + 5, 3 * month]
+    run_until(node, month + 5)
+    assert ran(node, job) == [10, 20, 30, month + 5]
+
+
 def test_a_job_is_moved_to_a_tick_that_still_exists(node: Node) -> None:
     (job,) = jobs(node, [10, 20])
     node.do(replace(5, [12, 22]))
