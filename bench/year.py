@@ -8,9 +8,11 @@ the second month by more than `bound_percent`. docs/benchmark-methods.md describ
 
 import argparse
 import asyncio
+import ctypes
 import gc
 import json
 import os
+import statistics
 import sys
 import tempfile
 import time
@@ -43,17 +45,22 @@ async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_
     company, measured = Company(directory, retention), []
     try:
         for month in range(months):
-            before, cpu_s, calibration_s = company.ended, 0.0, 0.0
+            before, cpu_s, calibrations_s = company.ended, 0.0, []
             for hour in range(month * MONTH_HOURS, (month + 1) * MONTH_HOURS):
+                if hour in OUTAGE_HOURS:
+                    await company.stop()
+                    continue
+                await company.start(now_ms := START_MS + hour * HOUR_MS)
                 began_s = time.process_time()
-                await (company.stop() if hour in OUTAGE_HOURS else company.run_hour(START_MS + hour * HOUR_MS))
+                await company.run_hour(now_ms)
                 cpu_s += time.process_time() - began_s
-                calibration_s += _calibrate(directory) if hour % CALIBRATE_EVERY_HOURS == 0 else 0
+                if hour % CALIBRATE_EVERY_HOURS == 0:
+                    calibrations_s.append(_calibrate(directory))
             executions = company.ended - before
             costs = {
                 "executions": executions,
                 "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1),
-                "relative_cpu": round((cpu_s / executions) / (calibration_s / MONTH_HOURS), 4),
+                "relative_cpu": round((cpu_s / executions) / statistics.mean(calibrations_s), 5),
             }
             measured.append({"month": month + 1, **costs, **_sizes(company, directory)})
             print(*(f"{name} {measured[-1][name]:,}" for name in ("month", *JUDGED)), sep=", ", file=sys.stderr)
@@ -80,6 +87,8 @@ def _sizes(company: Company, directory: Path) -> Month:
     core = company.node.core
     core.machine.commit()
     gc.collect()
+    # glibc keeps freed memory, including that of the node before a restart, which a new process would not have.
+    ctypes.CDLL(None).malloc_trim(0)
     with core.store.read() as view:
         tables = {name: view.txn.stat(getattr(view.tables, name)) for name in TABLE_NAMES}
         return {

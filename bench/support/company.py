@@ -43,7 +43,7 @@ _TIMEOUT_S = 600.0
 
 
 class Company:
-    """Drives one node, hour by hour. `run_hour` starts the node if it is down."""
+    """Drives one node, hour by hour."""
 
     node: LocalNode
     _client: Client
@@ -61,8 +61,6 @@ class Company:
 
     async def run_hour(self, now_ms: int) -> None:
         day, hour = divmod((now_ms - START_MS) // HOUR_MS, 24)
-        if self._running is None:
-            await self._start(now_ms)
         self.node.move_to(now_ms)
         if hour == 8 and day % 3 == 0:
             await self._client.apply(_release(day // 3), application="shop", prune=True)
@@ -79,7 +77,10 @@ class Company:
             del self.node, self._client
         self._running, self._session = None, 0
 
-    async def _start(self, now_ms: int) -> None:
+    async def start(self, now_ms: int) -> None:
+        """Starts the node, if it is down."""
+        if self._running is not None:
+            return
         # A real restart never has the old node and the new one in memory together.
         gc.collect()
         self.node, self._running = LocalNode(self._directory, now_ms, self._retention), AsyncExitStack()
