@@ -66,9 +66,6 @@ class _NoPeers(PeerTransport):
         super().__init__()
         self.wake = wake
 
-    def wait(self, _timeout_s: float) -> None:
-        """Returns at once, because no message can arrive."""
-
 
 class _ThrowawayEngine(Engine):
     """An engine that never syncs to disk, because its data is deleted after the test."""

@@ -62,11 +62,8 @@ class SimPeers(PeerTransport):
         for connection in [*self._out.values(), *self._in.values()]:
             connection.shut(self.node_id)
 
-    def wait(self, at_most_s: float) -> None:
-        """Does nothing, since the timeline runs the core whenever `deliver` has posted work."""
-
     def wake(self) -> None:
-        """Does nothing, like `wait`."""
+        """Does nothing, since the timeline runs the core whenever `deliver` has posted work."""
 
     # --- connections ------------------------------------------------------------------------------------------------
 

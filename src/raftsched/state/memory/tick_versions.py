@@ -51,7 +51,7 @@ class TickTableVersions:
 
     def used(self, schedule: Schedule, row: meta_rows.TickTableRow | None = None) -> None:
         """Starts tracking a schedule that a job now uses, with the versions of its table, if known in `row`."""
-        for key in calendar_keys(schedule) if schedule.has_calendars else ():
+        for key in calendar_keys(schedule):
             self._users.setdefault(key, set()).add(schedule.id)
         self._note(schedule, row or self.of(schedule.id))
 
@@ -115,6 +115,8 @@ class TickTableVersions:
 
 def calendar_keys(schedule: Schedule) -> list[bytes]:
     """Returns the keys of the calendars that a schedule refers to."""
+    if not schedule.has_calendars:  # Avoids decoding the message.
+        return []
     return [keys.calendar(use.namespace, use.calendar) for use in schedule.message.calendars[:]]
 
 

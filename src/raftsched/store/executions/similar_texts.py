@@ -22,11 +22,11 @@ def pack(texts: Sequence[str]) -> bytes:
     has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
     if has_one_rest:
         end_at = -len(line_break + rest)
-        columns = [[text[:end_at] for text in texts], [rest]]
+        by_line = [[text[:end_at] for text in texts], [rest]]
     else:
         breaks = min([text.count("\n") for text in texts])
-        columns = list(map(list, zip(*[text.split("\n", breaks) for text in texts], strict=True)))
-    for lines in columns:
+        by_line = list(map(list, zip(*[text.split("\n", breaks) for text in texts], strict=True)))
+    for lines in by_line:
         if lines.count(lines[0]) == len(lines):
             template.append(lines[0].encode())
             continue
