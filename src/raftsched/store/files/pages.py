@@ -6,7 +6,6 @@ MDB_page and MDB_node in mdb.c).
 
 import os
 import struct
-from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -21,7 +20,7 @@ _PAGE_BYTES = struct.Struct("=40xI")
 _TABLE = struct.Struct("=6xH32xQ")
 # A page header: the page's number, its kind, and the end of the list of row offsets that follows.
 _PAGE = struct.Struct("=Q2xHH2x")
-_BRANCH, _LEAF = 1, 2
+BRANCH, _LEAF = 1, 2
 # A row header: the value's size and flags (in a branch page: the low and high bits of a page number), and the key's
 # size.
 _ROW = struct.Struct("=IHH")
@@ -79,52 +78,42 @@ class Pages:
         os.pwrite(self._descriptor, _ROOT_END.pack(last_page, commit), offset)
         os.fsync(self._descriptor)
 
-    def prefetch(self, table: bytes, keys: Sequence[bytes]) -> None:
-        """Makes the kernel start reading the leaves in which these sorted keys belong. It waits only for branches."""
+    def top_of(self, table: bytes) -> tuple[int, int]:
+        """Returns the depth of a table's B-tree, and the number of its top page. Both are 0 if it is empty."""
         depth, top = _TABLE.unpack(table)
-        level = {top: keys}
-        for _ in range(depth - 1):
-            level = dict(pair for number, its_keys in level.items() for pair in self._children(number, its_keys))
-            for first, count in ranges_in(sorted(level)):
-                end = (first + count) * self.page_bytes
-                for start in range(first * self.page_bytes, end, _ADVICE_BYTES):
-                    os.posix_fadvise(self._descriptor, start, min(_ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
+        if depth and top >= self.count:
+            raise LookupError(f"the file has no page {top}")
+        return (depth, top) if depth else (0, 0)
 
-    def _children(self, number: int, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:
-        """Divides sorted keys among the children of a branch page. Yields each child that gets any, with its keys."""
-        page, offsets = self._tree_page(number, _BRANCH)
+    def advise(self, numbers: Sequence[int]) -> None:
+        """Makes the kernel start reading these pages, which must ascend."""
+        for first, count in ranges_in(numbers):
+            end = (first + count) * self.page_bytes
+            for start in range(first * self.page_bytes, end, _ADVICE_BYTES):
+                os.posix_fadvise(self._descriptor, start, min(_ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
 
-        def key_at(offset: int) -> bytes:
-            return page[offset + _ROW.size : offset + _ROW.size + _ROW.unpack_from(page, offset)[-1]]
-
-        # A row has the lowest key of its child, except for the first row, whose key does not count.
-        start = following = 0
-        while start < len(keys):
-            following = bisect_right(offsets, keys[start], following + 1, key=key_at)
-            stop = bisect_left(keys, key_at(offsets[following]), start) if following < len(offsets) else len(keys)
-            low, high, _ = _ROW.unpack_from(page, offsets[following - 1])
-            yield high << 32 | low, keys[start:stop]
-            start = stop
-
-    def _tree_page(self, number: int, kind: int) -> tuple[bytes, Sequence[int]]:
+    def tree_page(self, number: int, kind: int) -> tuple[bytes, memoryview]:
         """Returns a page that must be of this kind, and the offsets of its rows."""
         page = self._page(number)
         own_number, own_kind, list_end = _PAGE.unpack_from(page)
         if (own_number, own_kind) != (number, kind):
             raise LookupError(f"page {number} does not belong to its tree")
-        return page, struct.unpack_from(f"={(list_end - _PAGE.size) // 2}H", page, _PAGE.size)
+        offsets = memoryview(page).cast("H")
+        if not _PAGE.size <= list_end <= len(page):
+            raise LookupError(f"the rows of page {number} lie outside it")
+        return page, offsets[_PAGE.size // offsets.itemsize : list_end // offsets.itemsize]
 
     def _rows(self, depth: int, number: int) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and values of the subtree at page `number`, in descending order."""
         if depth == 0:
             return
-        kind = _LEAF if depth == 1 else _BRANCH
-        page, offsets = self._tree_page(number, kind)
+        kind = _LEAF if depth == 1 else BRANCH
+        page, offsets = self.tree_page(number, kind)
         for offset in reversed(offsets):
             size, flags, key_bytes = _ROW.unpack_from(page, offset)
             value_at = offset + _ROW.size + key_bytes
             key = page[offset + _ROW.size : value_at]
-            if kind == _BRANCH:
+            if kind == BRANCH:
                 yield from self._rows(depth - 1, flags << 32 | size)
             elif flags & _VALUE_ON_OWN_PAGES:
                 yield key, self._read(_NUMBER.unpack_from(page, value_at)[0] * self.page_bytes + _PAGE.size, size)

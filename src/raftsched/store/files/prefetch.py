@@ -1,20 +1,23 @@
 """Asks the kernel for all the pages that a batch of lookups will need, so that the disk reads them concurrently.
 
 Without readahead (readahead.py), each lookup in an uncached page waits for a read of its own. That is the usual case
-for the jobs of a midnight, which nothing has touched for a day. Prefetching reads no page that the lookups do not need.
+for the jobs of a midnight, which nothing has touched for a day.
 """
 
 import os
 import resource
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
+from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints
-from raftsched.store.files.pages import UNREADABLE, Pages
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.files.pages import BRANCH, UNREADABLE, Pages
 
 # Smaller batches are not worth the fixed cost.
 FEWEST_IDS = 64
@@ -22,6 +25,10 @@ FEWEST_IDS = 64
 # is on only after a batch has made the disk read this much for each page, of which adjacent ids need few.
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
 _BLOCK_BYTES = 512
+# How many leaves `scan` prefetches after each key.
+LEAVES_AHEAD = 32
+# Ascending keys in their stored form: big-endian numbers, or byte strings.
+_Keys = NDArray[Any]
 
 
 class Prefetcher:
@@ -35,12 +42,12 @@ class Prefetcher:
     @contextmanager
     def batch(self, ids: Ints, *tables: str) -> Iterator[None]:
         """Wraps the lookups of these ids. The named tables must have ids as keys."""
-        if len(ids) < FEWEST_IDS or not hasattr(os, "posix_fadvise"):
+        if len(ids) < FEWEST_IDS:
             yield
             return
         before = _read_bytes()
         if tables in self._cold:
-            self._prefetch(arrays.as_keys(np.sort(ids)), tables)
+            self._prefetch(np.sort(ids).astype(arrays.STORED_INT), tables)
         yield
         read_bytes = _read_bytes() - before
         if read_bytes and read_bytes >= _COLD_BYTES_PER_PAGE * len(arrays.distinct(ids // _IDS_PER_PAGE)):
@@ -48,7 +55,22 @@ class Prefetcher:
         else:
             self._cold.discard(tables)
 
-    def _prefetch(self, wanted: Sequence[bytes], tables: Sequence[str]) -> None:
+    @contextmanager
+    def scan(self, table: str) -> Iterator[list[bytes]]:
+        """Wraps one step of a scan over ranges of a table whose keys all have the same length.
+
+        Add the keys at which the next step will continue to the yielded list. If this step has read from the disk, the
+        leaves that follow them are prefetched, so that the next steps do not have to.
+        """
+        next_keys: list[bytes] = []
+        before = _read_bytes()
+        yield next_keys
+        if next_keys and _read_bytes() > before:
+            self._prefetch(np.array(sorted(next_keys)), [table], LEAVES_AHEAD)
+
+    def _prefetch(self, wanted: _Keys, tables: Sequence[str], leaves_ahead: int = 0) -> None:
+        if not hasattr(os, "posix_fadvise"):
+            return
         # The lookups do not depend on this advice. They read the same pages, so they report any that is corrupt.
         with suppress(OSError, *UNREADABLE), self._data.open("rb", buffering=0) as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
@@ -56,7 +78,41 @@ class Prefetcher:
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
             for table in tables:
-                pages.prefetch(pages.find(root.main_table, table.encode()), wanted)
+                _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
+
+
+def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> None:
+    """Prefetches the pages on the keys' paths through a B-tree, a level at a time. It waits only for the branches.
+
+    Of the `leaves_ahead` leaves after each key's own, it prefetches those under the same branch.
+    """
+    depth, top = pages.top_of(table)
+    # Each key's page on the current level.
+    numbers = np.full(len(wanted), top, np.int64)
+    for levels_below in reversed(range(depth - 1)):
+        ahead = []
+        for start, stop in arrays.runs(numbers):
+            children, bounds = _branch(pages, numbers.item(start), wanted.dtype)
+            positions = bounds.searchsorted(wanted[start:stop], "right")
+            numbers[start:stop] = children[positions]
+            if leaves_ahead and not levels_below:
+                ahead += [children[at + 1 : at + 1 + leaves_ahead] for at in positions.tolist()]
+        pages.advise(arrays.distinct(np.concatenate((numbers, *ahead))).tolist())
+
+
+def _branch(pages: Pages, number: int, key: np.dtype[Any]) -> tuple[Ints, _Keys]:
+    """Returns the children of a branch page, and the lowest key of each child but the first."""
+    (page, offsets), row = pages.tree_page(number, BRANCH), _branch_row(key)
+    # A row may begin at any offset. The first row needs no key, so the page is padded.
+    at_each_offset: Records = np.ndarray(len(page), f"V{row.itemsize}", page + bytes(row.itemsize), strides=(1,))
+    found = at_each_offset[np.frombuffer(offsets, np.uint16)].view(row)
+    return arrays.ints(found["high_bits"]) << 32 | arrays.ints(found["low_bits"]), found["key"][1:]
+
+
+@cache
+def _branch_row(key: np.dtype[Any]) -> np.dtype[Any]:
+    """Returns the layout of a row that begins with the number of a child page; see pages.py."""
+    return np.dtype([("low_bits", "=u4"), ("high_bits", "=u2"), ("key_bytes", "=u2"), ("key", key)])
 
 
 def _read_bytes() -> int:

@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -36,6 +37,16 @@ class Disk:
         self._pages = []
         with self._prefetcher.batch(arrays.ints(jobs), "job_heads", "payloads"):
             self.read_bytes += reads_bytes
+        return self._leaves()
+
+    def leaves_after(self, jobs: list[int], *, reads_bytes: int) -> list[bytes]:
+        self._pages = []
+        with self._prefetcher.scan("payloads") as next_keys:
+            self.read_bytes += reads_bytes
+            next_keys += map(keys.pack_id, jobs)
+        return self._leaves()
+
+    def _leaves(self) -> list[bytes]:
         # The eleventh byte is the kind of page.
         return [page for page in self._pages if page[10] == 2]
 
@@ -74,3 +85,12 @@ def test_an_unreadable_file_is_left_to_the_lookups_to_report(disk: Disk) -> None
         file.seek(2 * PAGE_BYTES)
         file.write(random.Random(2).randbytes(data.stat().st_size))
     assert not disk.leaves_for([*STORED])
+
+
+def test_a_scan_that_has_read_from_the_disk_prefetches_the_next_leaves(disk: Disk) -> None:
+    assert not disk.leaves_after([256], reads_bytes=0)
+    leaves = disk.leaves_after([256], reads_bytes=PAGE_BYTES)
+    jobs = sorted(int(job) for leaf in leaves for job in set(re.findall(rb"<(\d+)>", leaf)))
+    assert len(leaves) == 1 + prefetch.LEAVES_AHEAD
+    # A leaf has at least six of the jobs, whose ids are even.
+    assert set(jobs) >= set(range(256, 256 + 12 * prefetch.LEAVES_AHEAD, 2))

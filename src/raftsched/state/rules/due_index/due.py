@@ -6,7 +6,7 @@ from typing import NamedTuple
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.arrays import Ints
-from raftsched.store.due.spans import Entries
+from raftsched.store.due.spans import POSITION, Entries
 
 
 class DueBatch(NamedTuple):
@@ -27,9 +27,13 @@ class DueBatch(NamedTuple):
 
 def take_arrays(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[DueBatch, bool]:
     """Removes up to `limit` entries that are due by the replicated clock. Returns them, and whether more are due."""
-    taken = context.due.take(shards, context.now_ms, limit)
-    next_ms = context.due.next_due_ms(shards)
-    return DueBatch.of(taken), next_ms is not None and next_ms <= context.now_ms
+    with context.prefetcher.scan("due") as next_keys:
+        taken = context.due.take(shards, context.now_ms, limit)
+        next_ms = context.due.next_due_ms(shards)
+        if (more := next_ms is not None and next_ms <= context.now_ms) and len(taken.jobs):
+            last = keys.due(taken.jobs.item(-1), taken.due_ms.item(-1), taken.executions.item(-1))
+            next_keys += [keys.due_shard(shard) + last[POSITION] for shard in shards]
+    return DueBatch.of(taken), more
 
 
 def take_named(context: ApplyContext, column: bytes) -> DueBatch:
