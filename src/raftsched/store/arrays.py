@@ -100,12 +100,26 @@ def positions_by_value(values: Ints) -> Iterator[tuple[int, Ints]]:
         yield ordered.item(start), order[start:stop]
 
 
+def run_lengths(starts: Ints, total: int) -> Ints:
+    """Returns the length of each run, given the `run_starts` of `total` values."""
+    stops = np.empty_like(starts)
+    stops[:-1], stops[-1:] = starts[1:], total
+    return stops - starts
+
+
+def tally(values: Ints) -> tuple[Ints, Ints]:
+    """Returns the distinct values in ascending order, and how often each occurs."""
+    ordered = np.sort(values)
+    starts = run_starts(ordered)
+    return ordered[starts], run_lengths(starts, len(values))
+
+
 def counts_by_value(values: Ints) -> dict[int, int]:
     """Returns how often each value occurs, in ascending order of value."""
     if len(values) == 1:
         return {values.item(): 1}
-    ordered = np.sort(values)
-    return {ordered.item(start): stop - start for start, stop in runs(ordered)}
+    found, counts = tally(values)
+    return dict(zip(found.tolist(), counts.tolist(), strict=True))
 
 
 class Growing:

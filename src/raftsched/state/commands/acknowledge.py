@@ -120,7 +120,7 @@ def check_ack(context: ApplyContext, command: command_pb2.Ack) -> None:
         check_time_column(block.started_ms, f"{field}.started_ms", count)
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
         if block.results:
-            _check_results(block.results, f"{field}.results", count)
+            _check_results(block.results[:], f"{field}.results", count)
         if has_encodings and len(block.result_encodings) not in (0, len(block.results)):
             raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)

@@ -88,7 +88,7 @@ class BatchChange(Change):
         if len(self._sources) == 1:
             return super().section()
         jobs, ids = self._batch.records["job"].tobytes(), arrays.pack(self._batch.ids)
-        return MixedSection(self.type, list(self._sources), self._source_numbers().tolist(), jobs, ids)
+        return MixedSection(self.type, list(self._sources), self._source_numbers(), jobs, ids)
 
     def _source_numbers(self) -> Ints:
         return self._columns.each(lambda traits: self._sources[traits.source])

@@ -6,7 +6,6 @@ A lease does not remove an execution's record from its block. The record merely 
 while its execution is PENDING and has no later record.
 """
 
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
@@ -119,7 +118,7 @@ class ReadyBlocks:
         By the end of the command, each of their executions must be in another state, or have been appended again.
         """
         ages: dict[int, int] = {}
-        for handle, count in Counter(np.frombuffer(entries, ENTRY)["block"].tolist()).items():
+        for handle, count in arrays.counts_by_value(arrays.ints(np.frombuffer(entries, ENTRY)["block"])).items():
             block = self._blocks[handle]
             block.live -= count
             ages[block.second_ms] = ages.get(block.second_ms, 0) + count

@@ -8,6 +8,8 @@ in the key are of one *kind*, whose id is the first four of these fields.
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import pairwise
+from typing import NamedTuple
 
 import numpy as np
 
@@ -34,15 +36,28 @@ ENTRY_BYTES = ENTRY.itemsize
 Entries = bytes | bytearray
 SHORT_BYTES = 64 * ENTRY_BYTES
 
-# Three overlapping views of a READY record (store/queues/ready_blocks.py): `all` of it, for sorting; the `path` from
-# queue to concurrency key, which is equal within a lane; and the `lane` id.
-_PARTS = np.dtype({"names": ["all", "path", "lane"], "formats": ["S37", "S29", "V20"], "offsets": [0, 0, 9]})
-# A single READY record needs no sorting, and is unpacked several times faster without NumPy.
-_LONE = struct.Struct(">IBI20s8s")
+# Three prefixes of a READY record (store/queues/ready_blocks.py): `all` of it, for sorting; the part that is equal
+# within a `lane`; and the part that is equal within a `kind` of one priority.
+_PREFIXES = np.dtype({"names": ["all", "lane", "kind"], "formats": ["S37", "S29", "S21"], "offsets": [0, 0, 0]})
+# A READY record as (queue, rank, kind, concurrency key, tenant, execution).
+_RECORD = struct.Struct(">IB16sII8s")
 _FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_rate", "concurrency_key")
 
-# A tenant, a lane id, and entries for that lane in ascending order.
-Run = tuple[int, int, bytes]
+
+class Runs(NamedTuple):
+    """`size` entries for lanes of one kind and priority. The lists have an item for each lane."""
+
+    queue: int
+    rank: int
+    kind: int
+    size: int
+    tenants: list[int]
+    keys: list[int]
+    # Packed, in ascending order.
+    entries: list[bytes]
+
+    def lane_ids(self) -> list[int]:
+        return [self.kind << KEY_BITS | key for key in self.keys]
 
 
 def unpack_kind(kind: int) -> tuple[int, int, int, int]:
@@ -58,29 +73,29 @@ def records_of(ids: Ints, columns: ProfileColumns) -> Records:
     return records
 
 
-def divide(records: Records, blocks: Ints | int) -> Iterator[tuple[int, int, list[Run]]]:
-    """Groups one or more READY records by lane. Yields (queue, rank, a Run for each lane) for each priority.
+def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
+    """Groups one or more READY records by lane.
 
     `blocks` has the handle of each record's stored block (blocks.py), or one handle for all.
     """
     if len(records) == 1 and isinstance(blocks, int):
-        queue, rank, tenant, lane, execution = _LONE.unpack(records.tobytes())
-        yield queue, rank, [(tenant, int.from_bytes(lane), execution + blocks.to_bytes(ENTRY["block"].itemsize))]
+        # A single record needs no sorting, and is unpacked several times faster without NumPy.
+        queue, rank, kind, key, tenant, execution = _RECORD.unpack(records.tobytes())
+        entry = execution + blocks.to_bytes(ENTRY["block"].itemsize)
+        yield Runs(queue, rank, int.from_bytes(kind), 1, [tenant], [key], [entry])
         return
     entries = np.empty(len(records), ENTRY)
     entries["execution"], entries["block"] = records["execution"], blocks
-    order = records.view(_PARTS)["all"].argsort(kind="stable")
+    order = records.view(_PREFIXES)["all"].argsort(kind="stable")
     records, packed = records.take(order), entries.take(order).tobytes()
-    starts = arrays.run_starts(records.view(_PARTS)["path"])
-    firsts, offsets = records.take(starts), (starts * ENTRY_BYTES).tolist()
-    lanes = map(int.from_bytes, firsts.view(_PARTS)["lane"].tolist())
-    parts = [packed[start:stop] for start, stop in zip(offsets, [*offsets[1:], len(packed)], strict=True)]
-    runs = list(zip(firsts["tenant"].tolist(), lanes, parts, strict=True))
-    queues, ranks, start = firsts["queue"].tolist(), firsts["rank"].tolist(), 0
-    while start < len(runs):
-        stop = bisect_left(ranks, ranks[start] + 1, start, bisect_left(queues, queues[start] + 1))
-        yield queues[start], ranks[start], runs[start:stop]
-        start = stop
+    starts = arrays.run_starts(records.view(_PREFIXES)["lane"])
+    firsts, offsets = records.take(starts), [*(starts * ENTRY_BYTES).tolist(), len(packed)]
+    parts = [packed[start:stop] for start, stop in pairwise(offsets)]
+    tenants, keys, heads = firsts["tenant"].tolist(), firsts["concurrency_key"].tolist(), firsts.tobytes()
+    for start, stop in arrays.runs(firsts.view(_PREFIXES)["kind"]):
+        queue, rank, kind, _, _, _ = _RECORD.unpack_from(heads, start * READY.itemsize)
+        size = (offsets[stop] - offsets[start]) // ENTRY_BYTES
+        yield Runs(queue, rank, int.from_bytes(kind), size, tenants[start:stop], keys[start:stop], parts[start:stop])
 
 
 def oldest(entries: Entries) -> int:

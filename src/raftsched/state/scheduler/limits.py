@@ -307,13 +307,13 @@ class Limits:
             for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler):
                 slots[slot] = slots.get(slot, 0) + count
         if any(traits.has_concurrency_key for traits in profiles.counts):
-            slots.update(Counter((profiles["concurrency_key"] | _KEY).tolist()))
+            slots.update(arrays.counts_by_value(profiles["concurrency_key"] | _KEY))
             # Concurrency key 0 means that the profile has no key.
             slots.pop(_KEY, None)
         return slots
 
     def _by_tenant(self, profiles: ProfileColumns) -> dict[int, int]:
-        return dict(Counter((profiles["tenant"] | _TENANT).tolist()))
+        return arrays.counts_by_value(profiles["tenant"] | _TENANT)
 
     def _count(self, slots: Mapping[int, int], sign: int) -> None:
         leased = self._leased

@@ -12,7 +12,7 @@ from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.cursors import LAST, SHARED, USED, WHOLE_QUEUE, Cursors
-from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Run
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Runs
 from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
@@ -69,12 +69,17 @@ class ReadyQueue:
         self._remove_leaving()
         columns = self._catalog.columns(profiles)
         records, queues = lanes.records_of(ids, columns), sorted({traits.queue for traits in columns.counts})
+        handles = []
         for queue in queues:
             own = records.compress(records["queue"] == queue) if len(queues) > 1 else records
-            self._enter(own, self._blocks.append(self.suspicion, queue, own, since_ms or self._stats.clock.now_ms))
+            handles.append(self._blocks.append(self.suspicion, queue, own, since_ms or self._stats.clock.now_ms))
             self._count(queue, len(own))
             if since_ms is None:
                 self._stats.count(Flow.READY, queue, len(own))
+        if len(queues) > 1:
+            self._enter(records, arrays.ints(handles)[arrays.ints(queues).searchsorted(columns["queue"])])
+        elif queues:
+            self._enter(records, handles[0])
 
     def restore(self, records: Records, blocks: Ints) -> None:
         """Adds executions that `ReadyBlocks.load` has read."""
@@ -104,32 +109,34 @@ class ReadyQueue:
             return
         leaving, self._leaving = self._leaving, {}
         columns = self._catalog.columns(arrays.ints(list(leaving.values())))
-        for queue, rank, runs in lanes.divide(lanes.records_of(arrays.ints(list(leaving)), columns), 0):
-            if (ready := self._queues.get(queue, {}).get(rank)) is None:
+        for runs in lanes.divide(lanes.records_of(arrays.ints(list(leaving)), columns), 0):
+            if (ready := self._queues.get(runs.queue, {}).get(runs.rank)) is None:
                 raise ImpossibleState("an execution is PENDING but not in the ready queue")
-            entries = b"".join([ready.remove(*run) for run in runs])
-            emptied = {tenant for tenant, _, _ in runs if tenant not in ready.tenants}
-            self._cursors.forget_tenants((self.suspicion, queue, rank), emptied)
-            self._release(queue, rank, entries)
+            entries = b"".join(map(ready.remove, runs.tenants, runs.lane_ids(), runs.entries))
+            emptied = {tenant for tenant in runs.tenants if tenant not in ready.tenants}
+            self._cursors.forget_tenants((self.suspicion, runs.queue, runs.rank), emptied)
+            self._release(runs.queue, runs.rank, entries)
 
     def _enter(self, records: Records, blocks: Ints | int) -> None:
-        for queue, rank, runs in lanes.divide(records, blocks):
-            priorities = self._queues.setdefault(queue, {})
-            if rank not in priorities:
-                leased = self._stats.limits.leased_by_slot
-                priorities[rank] = TenantQueues(queue, self._new_kind, self._full, self._throttled_by_key, leased)
-            priorities[rank].add(runs)
-            self._throttle_empty(priorities[rank], runs)
+        limits = self._stats.limits
+        for runs in lanes.divide(records, blocks):
+            priorities = self._queues.setdefault(runs.queue, {})
+            if (ready := priorities.get(runs.rank)) is None:
+                shared = self._new_kind, self._full, self._throttled_by_key, limits.leased_by_slot
+                ready = priorities[runs.rank] = TenantQueues(runs.queue, *shared)
+            ready.add(runs)
+            if limits.tenant_buckets.empty or limits.key_buckets.empty:
+                self._throttle_empty(ready, runs)
 
-    def _throttle_empty(self, ready: TenantQueues, runs: Sequence[Run]) -> None:
+    def _throttle_empty(self, ready: TenantQueues, runs: Runs) -> None:
         """Throttles the tenants and lanes of new executions if their buckets are empty, so that no lease has to."""
         limits = self._stats.limits
-        for tenant in {run[0] for run in runs} if limits.tenant_buckets.empty else ():
+        for tenant in set(runs.tenants) if limits.tenant_buckets.empty else ():
             refill_ms = limits.tenant_buckets.empty.get(slot := tenant_slot(tenant))
             if refill_ms and slot not in limits.slots and not ready.tenants[tenant].is_throttled:
                 ready.throttle_tenant(ready.tenants[tenant])
                 self._default_throttles.wait(ready.queue, slot, refill_ms, (ready.unthrottle_tenant, tenant))
-        for tenant, lane, _ in runs if limits.key_buckets.empty else ():
+        for tenant, lane in zip(runs.tenants, runs.lane_ids(), strict=True) if limits.key_buckets.empty else ():
             if self._await_token(ready, lane) and lane in ready.tenants[tenant].open_lanes:
                 ready.throttle_lane(ready.tenants[tenant], lane)
 
@@ -144,7 +151,7 @@ class ReadyQueue:
     def _new_kind(self, kind: int) -> Kind:
         handler, namespace, concurrency_limit, rate = lanes.unpack_kind(kind)
         names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
-        return Kind(*names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None)
+        return Kind(kind << KEY_BITS, *names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None)
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:
         """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""

@@ -9,7 +9,7 @@ No lease should have to throttle a whole backlog. A new lane therefore starts th
 exhausted, or is shared by many tenants.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from raftsched.model.errors import ImpossibleState
@@ -18,7 +18,7 @@ from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.acyclic import untrack
 from raftsched.state.scheduler.buckets import Rate
-from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Run
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Runs
 from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 
@@ -37,6 +37,8 @@ MOST_TRACKED = 1_024
 class Kind:
     """The lanes of all tenants with one handler, namespace, and limit and rate per key. A worker runs all or none."""
 
+    # The id of its lane without a concurrency key. All tenants share this one object, which saves cache misses.
+    keyless_lane: int
     handler: str
     namespace: str
     handler_slot: int
@@ -163,21 +165,12 @@ class TenantQueues:
 
     # --- executions ---
 
-    def add(self, runs: Iterable[Run]) -> None:
-        tenants, kinds, throttled = self.tenants, self.kinds, self.throttled_lanes
-        long_bytes = min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
-        tenant_count = len(tenants)
-        for tenant, lane, more in runs:
-            if (queue := tenants.get(tenant)) is None:
-                queue = tenants[tenant] = TenantQueue(tenant)
-                tenant_count += 1
-                if tenant_count > MOST_TRACKED:
-                    untrack(tenants, queue, queue.lanes)
-                    queue.open_lanes.untrack()
-            if (kind := kinds.get(lane >> KEY_BITS)) is None:
-                kind = kinds[lane >> KEY_BITS] = self._new_kind(lane >> KEY_BITS)
-                self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(lane >> KEY_BITS)
-                self._foreign.clear()
+    def add(self, runs: Runs) -> None:
+        kind = self.kinds.get(runs.kind) or self._add_kind(runs.kind)
+        kind.count += runs.size
+        tenants, keyless, long_bytes = self.tenants, kind.keyless_lane, min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        for tenant, key, more in zip(runs.tenants, runs.keys, runs.entries, strict=True):
+            queue, lane = tenants.get(tenant) or self._add_tenant(tenant), keyless | key if key else keyless
             is_new = (entries := queue.lanes.get(lane)) is None
             if entries is None:
                 entries = more
@@ -191,23 +184,36 @@ class TenantQueues:
                 if len(entries) >= lanes.FULL * ENTRY_BYTES:
                     self._full.add((queue, lane))
             queue.lanes[lane] = entries
-            kind.count += (count := len(more) // ENTRY_BYTES)
-            if throttled and tenant in throttled.get(lane, ()):
-                kind.throttled_count += count
+            if not is_new and queue.throttled_lanes and lane in queue.throttled_lanes:
+                kind.throttled_count += len(more) // ENTRY_BYTES
             elif queue.open_counts is not None:
-                self._count_open(queue, kind, count)
+                self._count_open(queue, kind, len(more) // ENTRY_BYTES)
             if is_new and kind.concurrency_limit:
-                self._add_keyed(queue, kind, lane)
+                self._add_keyed(queue, kind, lane, key)
 
-    def _add_keyed(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+    def _add_kind(self, kind_id: int) -> Kind:
+        kind = self.kinds[kind_id] = self._new_kind(kind_id)
+        self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(kind_id)
+        self._foreign.clear()
+        return kind
+
+    def _add_tenant(self, tenant: int) -> TenantQueue:
+        queue = self.tenants[tenant] = TenantQueue(tenant)
+        if len(self.tenants) > MOST_TRACKED:
+            untrack(self.tenants, queue, queue.lanes)
+            queue.open_lanes.untrack()
+        return queue
+
+    def _add_keyed(self, queue: TenantQueue, kind: Kind, lane: int, key: int) -> None:
         """Accounts for a new, open lane that has a concurrency key."""
         if len(queue.lanes) > MOST_ON_DEMAND:
             self._open_counts(queue)
+        sharers = 0
         if len(self.tenants) > 1:
-            add_count(self._sharers, lane, 1)
-        if kind.concurrency_limit <= self._leased.get(key_slot(lane & KEY_MASK), 0):
+            sharers = self._sharers[lane] = self._sharers.get(lane, 0) + 1
+        if kind.concurrency_limit <= self._leased.get(key_slot(key), 0):
             self.throttle_lane(queue, lane)
-        elif self._sharers.get(lane, 0) > MOST_OPEN_SHARERS:
+        elif sharers > MOST_OPEN_SHARERS:
             self.throttle_lane(queue, lane)
             self._ease(lane)
 
@@ -252,8 +258,8 @@ class TenantQueues:
         """Drops an open lane that has run empty, and its tenant queue and its kind if they have no other."""
         del queue.lanes[lane]
         self._close(queue, kind, lane)
-        if kind.concurrency_limit and lane in self._sharers:
-            add_count(self._sharers, lane, -1)
+        if kind.concurrency_limit and (sharers := self._sharers.pop(lane, 0)) > 1:
+            self._sharers[lane] = sharers - 1
         if not queue.lanes:
             del self.tenants[queue.tenant]
         if not kind.count:

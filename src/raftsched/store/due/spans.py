@@ -87,7 +87,7 @@ def pack(jobs: Ints, due_ms: Ints, executions: Ints, kinds: Ints) -> Packed:
     found["job"] = first_jobs = jobs[starts]
     found["shard"] = first_jobs // keys.ADJACENT_IDS % keys.SHARDS
     found["due_ms"], found["execution"], found["kind"] = due_ms[starts], executions[starts], kinds[starts]
-    found["size"] = np.concatenate((starts[1:], [len(jobs)])) - starts
+    found["size"] = arrays.run_lengths(starts, len(jobs))
     return found.view(PACKED)
 
 

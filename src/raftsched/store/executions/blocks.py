@@ -35,6 +35,7 @@ ENOUGH_BYTES = 64 << 10
 _TAIL_COMPRESSION = 4
 
 _WIDTH = RECORD.itemsize
+_FOLDED = 16
 _NONE_VARY = bytes(-(-_WIDTH // 8))
 # The number of executions, the bitmap of the varying bytes, the number of tails, and the size of their errors.
 _HEADER = struct.Struct(f">H{len(_NONE_VARY)}sHI")
@@ -65,7 +66,10 @@ def pack(batch: ExecutionBatch, results: Sequence[bytes] = ()) -> bytes:
 
 def _varying_bytes(records: bytes) -> tuple[bytes, bytes]:
     matrix = np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)
-    varies = (matrix != matrix[0]).any(axis=0)
+    # NumPy reduces a few long rows much faster than many short ones, so _FOLDED records are put side by side first.
+    differs, flat = np.zeros((-(-len(matrix) // _FOLDED), _FOLDED * _WIDTH), np.bool_), matrix.ravel()
+    np.not_equal(flat[_WIDTH:], flat[:-_WIDTH], out=differs.ravel()[: len(flat) - _WIDTH])
+    varies = np.logical_or.reduce(np.logical_or.reduce(differs).reshape(_FOLDED, _WIDTH))
     return np.packbits(varies, bitorder="little").tobytes(), matrix.compress(varies, axis=1).tobytes()
 
 

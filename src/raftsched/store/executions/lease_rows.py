@@ -1,12 +1,23 @@
-"""Removes executions from a stored lease (rows.LeaseRow) by array operations, without decoding it."""
+"""Builds and shortens stored leases (rows.LeaseRow) by array operations."""
+
+from collections.abc import Sequence
 
 import numpy as np
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 
 _PROFILE_COUNT = np.dtype([("profile", ">u4"), ("count", ">u4")])
+
+
+def pack(leased_ms: int, run_timeouts_ms: Sequence[int], ids: Ints, profiles: Ints, counts: Ints) -> bytes:
+    """Returns the row of a lease that has `counts[i]` executions with the profile `profiles[i]`."""
+    pairs = np.empty(len(profiles), _PROFILE_COUNT)
+    pairs["profile"], pairs["count"] = profiles, counts
+    head = rows.LEASE_HEAD.pack(leased_ms, len(run_timeouts_ms), len(pairs))
+    return b"".join((head, id_columns.pack_ids(run_timeouts_ms), pairs.tobytes(), arrays.pack(ids)))
 
 
 class PackedLease:
@@ -31,11 +42,8 @@ class PackedLease:
             raise ImpossibleState("an execution is leased but not in its lease block")
         if not len(left):
             return None
-        counts, gone = np.frombuffer(bytearray(self._counts), _PROFILE_COUNT), np.sort(ended["profile"])
-        profiles = arrays.ints(counts["profile"])
-        counts["count"] = remaining = counts["count"] - (
-            gone.searchsorted(profiles, "right") - gone.searchsorted(profiles)
-        )
-        counts = counts.compress(remaining > 0)
-        head = rows.LEASE_HEAD.pack(self.leased_ms, len(self.run_timeouts_ms), len(counts))
-        return head + id_columns.pack_ids(self.run_timeouts_ms) + counts.tobytes() + arrays.pack(left)
+        pairs, gone = np.frombuffer(self._counts, _PROFILE_COUNT), np.sort(ended["profile"])
+        profiles = arrays.ints(pairs["profile"])
+        counts = arrays.ints(pairs["count"]) - (gone.searchsorted(profiles, "right") - gone.searchsorted(profiles))
+        kept = counts.nonzero()[0]
+        return pack(self.leased_ms, self.run_timeouts_ms, left, profiles[kept], counts[kept])

@@ -105,6 +105,7 @@ class Executions(ExecutionReader):
         """Stores one or more new executions."""
         self.flush()
         self._events.executions(batch.first("status"), batch)
+        self.cache.expect(len(batch))
         self._create(batch, ())
 
     def write(self, batch: ExecutionBatch, results: Sequence[bytes] = ()) -> None:

@@ -27,12 +27,12 @@ READY = np.dtype(
     [
         ("queue", ">u4"),
         ("rank", "u1"),
-        ("tenant", ">u4"),
         ("handler", ">u4"),
         ("namespace", ">u4"),
         ("concurrency_limit", ">u4"),
         ("concurrency_rate", ">u4"),
         ("concurrency_key", ">u4"),
+        ("tenant", ">u4"),
         ("execution", ">i8"),
     ]
 )

@@ -92,7 +92,7 @@ class MixedSection(NamedTuple):
 
     type: int
     sources: Sequence[Source]
-    numbers: Sequence[int]
+    numbers: Ints
     # Packed columns, with the job id and the id of each execution.
     jobs: bytes
     executions: bytes
@@ -100,7 +100,7 @@ class MixedSection(NamedTuple):
     def pack(self) -> bytes:
         names = b"[%b]" % b",".join(map(_as_json, self.sources))
         are_few = len(self.sources) <= len(_ALL_BYTES)
-        numbers = b"\1" + bytes(self.numbers) if are_few else _narrowed(id_columns.pack_ids(self.numbers))
+        numbers = b"\1" + self.numbers.astype(np.uint8).tobytes() if are_few else _narrowed(arrays.pack(self.numbers))
         tail = names, numbers, _narrowed(self.jobs), _narrowed(self.executions)
         return b"".join((_MIXED_SECTION.pack(_MIXED, self.type, *map(len, tail)), *tail))
 
@@ -126,9 +126,7 @@ def pack_ranges(ids: Ints) -> bytes:
         return id_columns.pack_ids((ids.item(), 1))
     # An id minus its position is constant within a range of consecutive ids, so a range starts wherever that changes.
     starts = arrays.run_starts(ids - arrays.id_range(0, len(ids)))
-    return id_columns.interleave(
-        arrays.pack(ids[starts]), arrays.pack(np.concatenate((starts[1:], [len(ids)])) - starts)
-    )
+    return id_columns.interleave(arrays.pack(ids[starts]), arrays.pack(arrays.run_lengths(starts, len(ids))))
 
 
 def pack_row(time_ms: int, sections: Iterable[Section | MixedSection]) -> bytes:

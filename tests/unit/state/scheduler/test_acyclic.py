@@ -1,7 +1,7 @@
 import gc
 import weakref
 
-from raftsched.state.scheduler.lanes import ENTRY_BYTES
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, Runs
 from raftsched.state.scheduler.tenant_queues import Kind, TenantQueues
 
 
@@ -10,8 +10,8 @@ class Entry(bytearray):
 
 
 def backlog(tenants: int) -> TenantQueues:
-    queues = TenantQueues(1, lambda _: Kind("h", "default", 1, 1, None), set(), {}, {})
-    queues.add((tenant, tenant, bytes(ENTRY_BYTES)) for tenant in range(tenants))
+    queues = TenantQueues(1, lambda _: Kind(0, "h", "default", 1, 1, None), set(), {}, {})
+    queues.add(Runs(1, 0, 0, tenants, [*range(tenants)], [*range(tenants)], [bytes(ENTRY_BYTES)] * tenants))
     return queues
 
 

@@ -6,33 +6,34 @@ blocks alone.
 """
 
 from collections import Counter
-from collections.abc import Mapping
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
+from raftsched.store.executions import lease_rows
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.lease_rows import PackedLease
 
 
 def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
     """Creates a block under the current command's token, with a deadline for each distinct run timeout."""
-    executions, profiles = arrays.pack(leased.ids), count_by_profile(leased)
-    columns = context.catalog.columns(leased["profile"])
-    timeouts = tuple(sorted({traits.run_timeout_ms for traits in columns.counts} - {0}))
-    block = rows.LeaseRow(context.now_ms, timeouts, executions, profiles)
-    context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
+    columns = context.catalog.columns(profiles := leased["profile"])
+    timeouts = sorted({traits.run_timeout_ms for traits in columns.counts} - {0})
+    # Levels 1 to 3 list the profiles in order of first appearance.
+    earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
+    tally = (arrays.ints([*earlier]), arrays.ints([*earlier.values()])) if earlier else arrays.tally(profiles)
+    block = lease_rows.pack(context.now_ms, timeouts, leased.ids, *tally)
+    context.writer.put(context.tables.leases, keys.lease(session, context.token), block)
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
-    context.state.leased += len(executions) // keys.ID_BYTES
+    context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
-    if context.level >= levels.LEVEL_4:
-        context.limits.acquire(columns, context.now_ms)
+    if earlier:
+        context.limits.acquire_by_profile(columns, earlier, context.now_ms)
     else:
-        context.limits.acquire_by_profile(columns, profiles, context.now_ms)
+        context.limits.acquire(columns, context.now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
@@ -85,7 +86,7 @@ def _release_limits(context: ApplyContext, ended: ExecutionBatch) -> None:
 
 def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> None:
     """Removes executions from one block. Deletes the block and its deadlines if it is then empty."""
-    block = PackedLease(_existing(context, key))
+    block = lease_rows.PackedLease(_existing(context, key))
     left = block.without(ended)
     context.state.leased -= len(ended)
     session, token = keys.unpack_pair(key)
@@ -106,10 +107,3 @@ def _existing(context: ApplyContext, key: bytes) -> bytes:
     if block is None:
         raise ImpossibleState("an execution is leased but its lease block is missing")
     return block
-
-
-def count_by_profile(batch: ExecutionBatch) -> Mapping[int, int]:
-    """Counts executions by the id of their profile, in order of first appearance."""
-    profiles = batch["profile"]
-    is_uniform = arrays.all_true(profiles == profiles[:1])
-    return dict.fromkeys(profiles[:1].tolist(), len(batch)) if is_uniform else Counter(profiles.tolist())
