@@ -33,7 +33,7 @@ CLOCK_BEHIND_WAIT_S = 0.01
 BACKLOG_WAIT_S = 0.05
 # Without a backlog, each such retry would cost a Lease and an Ack as well. So after a Fire of retries alone, rows that
 # are due before the next multiple of this period wait for it. It divides a second, so it delays no cron tick.
-RETRY_PERIOD_MS = 25
+RETRY_PERIOD_MS = 50
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 

@@ -109,8 +109,10 @@ class ReportBatcher:
             if not self._in_flight:
                 self._flush()
 
-        merged = command_pb2.Command()
-        for report in reports:
-            merged.MergeFrom(report.command)
+        merged = reports[0].command
+        if len(reports) > 1:
+            merged = command_pb2.Command()
+            for report in reports:
+                merged.MergeFrom(report.command)
         self._in_flight += 1
         reports[0].propose(merged, sum(report.ops for report in reports), on_result)

@@ -7,6 +7,8 @@ of operations: the size by which commands are batched into log entries. A large 
 import itertools
 from collections.abc import Iterable, Sequence
 
+import numpy as np
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, ProtocolViolation
@@ -21,6 +23,7 @@ from raftsched.model.limits import (
 )
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
+from raftsched.store import arrays
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
@@ -42,16 +45,17 @@ MAX_RESULT_BYTES = 8 * 1024 * 1024
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
-def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
+def lease_message(leased: Leased) -> worker_pb2.ServerMessage:
     """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto."""
-    batch = worker_pb2.LeaseBatch(
-        token=leased.token,
-        execution_ids=leased.executions,
-        job_ids=leased.jobs,
-        scheduled_for_ms=leased.scheduled_for_ms,
-        payloads=leased.payloads,
-        traces=leased.traces,
-    )
+    message = worker_pb2.ServerMessage()
+    # The batch is filled in place, because copying it costs as much as building it.
+    batch = message.lease_batch
+    batch.token = leased.token
+    batch.execution_ids.extend(leased.executions)
+    batch.job_ids.extend(leased.jobs)
+    batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
+    batch.payloads.extend(leased.payloads)
+    batch.traces.extend(leased.traces)
     index_of = dict(zip(dict.fromkeys(leased.kinds), itertools.count(), strict=False))
     batch.MergeFromString(b"".join(index_of))
     if len(index_of) > 1:
@@ -69,7 +73,7 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         batch.progress[execution].CopyFrom(
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
         )
-    return batch
+    return message
 
 
 def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
@@ -89,7 +93,7 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 raise ProtocolViolation(
                     f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
                 )
-            if count and min(values[:]) < 0:
+            if arrays.any_true(arrays.ints(values) < 0):
                 raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
         if len(completed.results) not in (0, count):
             raise ProtocolViolation(
@@ -110,9 +114,9 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
         result_bytes += size_bytes
         command.ack.blocks.add(
             token=fitting.token,
-            executions=pack_ids(fitting.execution_ids[:]),
-            started_ms=pack_ids(fitting.started_ms[:]),
-            ended_ms=pack_ids(fitting.ended_ms[:]),
+            executions=_packed(fitting.execution_ids),
+            started_ms=_packed(fitting.started_ms),
+            ended_ms=_packed(fitting.ended_ms),
             results=results,
             result_encodings=_packed_encodings(fitting.result_encodings[:]),
         )
@@ -124,6 +128,11 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     command.ack.SetInParent()
     parts = in_parts(command, items - len(too_large.failures))
     return parts + in_parts(*fail_command(too_large)) if too_large.failures else parts
+
+
+def _packed(numbers: Sequence[int]) -> bytes:
+    """Like `pack_ids`, for a repeated field. Recent protobuf versions give NumPy its content without Python objects."""
+    return np.asarray(numbers, np.uint64).astype(">u8").tobytes()
 
 
 def _packed_encodings(encodings: Sequence[int]) -> bytes:

@@ -20,7 +20,7 @@ from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     fail_commands,
-    lease_batch,
+    lease_message,
     note_commands,
     release_command,
     renew_command,
@@ -531,9 +531,9 @@ class WorkerStream:
         if execution_log.isEnabledFor(logging.DEBUG):
             self._log_executions("leased", leased.token, leased.executions, jobs=list(leased.jobs))
         self._tokens.append(leased.token)
-        batch = lease_batch(leased)
-        batch.wants_receipt = wants_receipt
-        self.send(worker_pb2.ServerMessage(lease_batch=batch))
+        message = lease_message(leased)
+        message.lease_batch.wants_receipt = wants_receipt
+        self.send(message)
 
 
 def _may_be_repeated(error: RaftschedError) -> bool:

@@ -84,7 +84,7 @@ def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
 
 @pytest.mark.parametrize(
     ("only_retries", "more", "next_ms", "wait_s"),
-    [(True, False, 11, 0.015), (False, False, 11, 0.001), (True, True, 11, 0.001), (True, False, 25, 0.001)],
+    [(True, False, 11, 0.04), (False, False, 11, 0.001), (True, True, 11, 0.001), (True, False, 50, 0.001)],
     ids=["retries", "jobs", "more are due", "a lone retry"],
 )
 def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float) -> None:

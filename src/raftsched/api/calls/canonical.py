@@ -13,16 +13,14 @@ fingerprints that release 0.1.0 stored, so they must never change:
 
 import struct
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import Message
 
 from raftsched.descriptors import is_list
+from raftsched.model.wire_format import EIGHT_BYTES, VARINT, varint, with_length
 
-# Wire types.
-_VARINT, _EIGHT_BYTES, _WITH_LENGTH = 0, 1, 2
 _VARINT_TYPES = {
     Field.TYPE_BOOL,
     Field.TYPE_ENUM,
@@ -48,7 +46,7 @@ def canonical_between(message: Message, after: int, before: int) -> bytes:
 
 def canonical_text(number: int, text: str) -> bytes:
     """Returns the canonical encoding of one string field without explicit presence, so "" encodes to nothing."""
-    return _with_length(number, text.encode()) if text else b""
+    return with_length(number, text.encode()) if text else b""
 
 
 def _encoded(fields: Iterable[tuple[Field, Any]]) -> bytes:
@@ -58,10 +56,10 @@ def _encoded(fields: Iterable[tuple[Field, Any]]) -> bytes:
         if not is_list(field):
             parts.append(_field(number, kind, value))
         elif kind in _VARINT_TYPES or kind in _EIGHT_BYTE_TYPES:
-            parts.append(_with_length(number, b"".join(_number(kind, item) for item in value)))
+            parts.append(with_length(number, b"".join(_number(kind, item) for item in value)))
         elif field.message_type is not None and field.message_type.GetOptions().map_entry:
             for key in sorted(value, key=lambda key: key.encode() + _END_OF_KEY):
-                parts.append(_with_length(number, _with_length(1, key.encode()) + _with_length(2, value[key].encode())))
+                parts.append(with_length(number, with_length(1, key.encode()) + with_length(2, value[key].encode())))
         else:
             parts += (_field(number, kind, item) for item in value)
     return b"".join(parts)
@@ -69,34 +67,18 @@ def _encoded(fields: Iterable[tuple[Field, Any]]) -> bytes:
 
 def _field(number: int, kind: int, value: Any) -> bytes:
     if kind == Field.TYPE_STRING:
-        return _with_length(number, value.encode())
+        return with_length(number, value.encode())
     if kind == Field.TYPE_BYTES:
-        return _with_length(number, value)
+        return with_length(number, value)
     if kind == Field.TYPE_MESSAGE:
-        return _with_length(number, canonical_bytes(value))
-    return _varint(number << 3 | (_VARINT if kind in _VARINT_TYPES else _EIGHT_BYTES)) + _number(kind, value)
+        return with_length(number, canonical_bytes(value))
+    return varint(number << 3 | (VARINT if kind in _VARINT_TYPES else EIGHT_BYTES)) + _number(kind, value)
 
 
 def _number(kind: int, value: Any) -> bytes:
     if kind in _VARINT_TYPES:
         # A negative number is encoded as its 64-bit two's complement.
-        return _varint(value % (1 << 64))
+        return varint(value % (1 << 64))
     if kind in _EIGHT_BYTE_TYPES:
         return _EIGHT_BYTE_TYPES[kind].pack(value)
     raise TypeError(f"fields of type {kind} have no canonical encoding")
-
-
-def _with_length(number: int, content: bytes) -> bytes:
-    return _varint(number << 3 | _WITH_LENGTH) + _varint(len(content)) + content
-
-
-# Most values are the same few tags and lengths.
-@lru_cache(maxsize=1_024)
-def _varint(value: int) -> bytes:
-    if value <= 0x7F:
-        return value.to_bytes()
-    groups = []
-    while value > 0x7F:
-        groups.append(value & 0x7F | 0x80)
-        value >>= 7
-    return bytes((*groups, value))

@@ -10,6 +10,7 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.sums import sums
+from raftsched.model.wire_format import with_length
 from raftsched.state.memory import profiles
 from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColumns, SettingsTable, Traits
 from raftsched.state.memory.profiles import Profile
@@ -22,14 +23,14 @@ from raftsched.v1 import worker_pb2
 
 # The most `Profile` objects, about 70 MB, and the most decoded settings. A cache that grows beyond this is cleared.
 CACHED_PROFILES = 120_000
-CACHED_KINDS = 100_000
+CACHED_TENANTS = 100_000
 # The cache of columns has a slot of 20 bytes for each stored profile, within these bounds.
 FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
 _IN_KIND = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
-# Above every id. It is odd because a dict hashes by the low bits, which should depend on both numbers of a pair.
-_ID_BOUND = (1 << 32) + 40_503
+_KINDS_FIELD = worker_pb2.LeaseBatch.KINDS_FIELD_NUMBER
+_ID_BOUND = 1 << 32
 
 
 class ProfileCache:
@@ -38,7 +39,7 @@ class ProfileCache:
     Invariants:
 
     * An id is never reused, and an interned row never changes, so a cached value is never stale.
-    * `_columns`, `_settings_numbers` and `_kinds` hold numbers of `_settings`, so they are cleared with it. That
+    * `_columns` and `_settings_numbers` hold numbers of `_settings`, so they are cleared with it. That
       happens only between commands, and in Sweep.
     """
 
@@ -56,8 +57,8 @@ class ProfileCache:
         # The numbers in `_settings`, by the interned id of the settings.
         self._settings_numbers: dict[int, int] = {}
         self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
-        # Caches `kinds`, by (number of the settings) * _ID_BOUND + tenant.
-        self._kinds: dict[int, bytes] = {}
+        # By id of a tenant: a serialized JobKind that has only its name.
+        self._tenant_fields: dict[int, bytes] = {}
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._latest_columns: tuple[bytes, ProfileColumns] | None = None
@@ -66,8 +67,8 @@ class ProfileCache:
         """Clears the caches that are too large. Call it between commands."""
         if len(self._profiles) > CACHED_PROFILES:
             self._profiles = {}
-        if len(self._kinds) > CACHED_KINDS:
-            self._kinds = {}
+        if len(self._tenant_fields) > CACHED_TENANTS:
+            self._tenant_fields = {}
         if len(self._settings.decoded) > CACHED_PROFILES:
             self._forget_columns()
 
@@ -77,7 +78,7 @@ class ProfileCache:
         cached = max(
             len(self._settings.decoded),
             len(self._settings_numbers),
-            len(self._kinds),
+            len(self._tenant_fields),
             (self._columns.size - FEWEST_SLOTS) // 2,
         )
         if cached > 2 * self._writer.entries(self._tables.profiles):
@@ -151,18 +152,18 @@ class ProfileCache:
         by concatenation.
         """
         columns = self.columns(profile_ids)
-        pairs = (columns["settings"] * _ID_BOUND + columns["tenant"]).tolist()
-        try:
-            return [*map(self._kinds.__getitem__, pairs)]
-        except KeyError:
-            for pair in set(pairs).difference(self._kinds):
-                self._kinds[pair] = self._kind(*divmod(pair, _ID_BOUND))
-            return [*map(self._kinds.__getitem__, pairs)]
-
-    def _kind(self, settings: int, tenant: int) -> bytes:
-        batch = worker_pb2.LeaseBatch.FromString(_kind_without_tenant(self._settings.decoded[settings].serialized))
-        batch.kinds[0].tenant = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
-        return batch.SerializeToString()
+        pairs = columns["settings"] * _ID_BOUND + columns["tenant"]
+        distinct = arrays.distinct(pairs)
+        settings, tenants = (numbers.tolist() for numbers in np.divmod(distinct, _ID_BOUND))
+        for tenant in set(tenants).difference(self._tenant_fields):
+            name = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
+            self._tenant_fields[tenant] = worker_pb2.JobKind(tenant=name).SerializeToString()
+        others = {number: _kind_without_tenant(self._settings.decoded[number].serialized) for number in set(settings)}
+        found = [
+            with_length(_KINDS_FIELD, others[number] + self._tenant_fields[tenant])
+            for number, tenant in zip(settings, tenants, strict=True)
+        ]
+        return [*map(found.__getitem__, distinct.searchsorted(pairs).tolist())]
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.
@@ -181,4 +182,4 @@ class ProfileCache:
 @lru_cache(maxsize=2_048)
 def _kind_without_tenant(serialized: bytes) -> bytes:
     message = command_pb2.Profile.FromString(serialized)
-    return worker_pb2.LeaseBatch(kinds=[{name: getattr(message, name) for name in _IN_KIND}]).SerializeToString()
+    return worker_pb2.JobKind(**{name: getattr(message, name) for name in _IN_KIND}).SerializeToString()

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
 from raftsched.client import Client, DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
-from raftsched.dispatch.worker_messages import lease_batch
+from raftsched.dispatch.worker_messages import lease_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
@@ -66,7 +66,7 @@ def received(api: Api, *, fails: bool = False) -> tuple[bytes, str]:
     """Runs the one execution that is ready."""
     leased = api.core.lease(api.core.open_session())
     (api.core.fail if fails else api.core.succeed)(leased)
-    (payload,), (kind,) = leased.payloads, lease_batch(leased).kinds
+    (payload,), (kind,) = leased.payloads, lease_message(leased).lease_batch.kinds
     return payload, kind.content_type
 
 

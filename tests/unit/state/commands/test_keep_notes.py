@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.worker_messages import lease_batch, note_commands
+from raftsched.dispatch.worker_messages import lease_message, note_commands
 from raftsched.internal.v1.command_pb2 import CloseSession, DeleteJob, KeepNotes, RetryNow
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, ProtocolViolation
@@ -33,7 +33,7 @@ def test_the_next_lease_carries_the_last_progress(node: Node) -> None:
     note(node, first.token, b"4", sequence=1)
     note(node, first.token, b"3", sequence=2)
     node.do(CloseSession(session=session))
-    batch = lease_batch(node.lease(node.open_session()))
+    batch = lease_message(node.lease(node.open_session())).lease_batch
     assert dict(batch.progress) == {1: ProgressReport(value=b"5", total=9, message="é")}
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.worker_messages import lease_batch
+from raftsched.dispatch.worker_messages import lease_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import retention
@@ -177,7 +177,7 @@ def test_a_lease_can_be_sent_after_its_profile_is_gone(node: Node) -> None:
     )
     assert not interned(node)
     assert isinstance(leased, Leased)
-    assert lease_batch(leased).kinds[0].handler == "brief"
+    assert lease_message(leased).lease_batch.kinds[0].handler == "brief"
 
 
 # Each of these functions prepares a store, and returns the commands to apply in the middle of a sweep.
