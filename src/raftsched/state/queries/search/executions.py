@@ -16,7 +16,7 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
 from raftsched.store import arrays, keys, rows
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Records
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
@@ -34,8 +34,8 @@ _WIDE_WINDOW, _WIDEST_WINDOW = 384, 2_048
 # The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
 _NO_IDS = arrays.ints(())
-# The namespace, the time of failure and the id of a dead letter.
-_DeadLetter = tuple[int, int, int]
+# The layout of `keys.dead_letter`.
+_DEAD_LETTER = np.dtype([("namespace", ">u4"), ("dead_ms", ">i8"), ("execution", ">i8")])
 
 
 def newest_first(
@@ -93,28 +93,40 @@ def dead_letters(
     namespace = keys.unpack_small_id(namespace_key)
     after = min(after, (matcher.until_ms, 0)) if backwards else max(after, (matcher.since_ms, 0))
     start = keys.dead_letter(namespace, *after)
-    found = rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards)
-    entries = map(keys.unpack_dead_letter, map(itemgetter(0), found))
-    for (owner, dead_ms, execution), execution_row in _with_rows(reader, entries):
-        if owner != namespace or not matcher.since_ms <= dead_ms < matcher.until_ms:
-            return
-        matcher.cost += LOOKUP_COST
-        if matcher.matches(execution, execution_row):
-            before = execution + 1 if backwards else execution - 1
-            yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
-        elif matcher.cost >= STEP_COST:
-            yield Step((dead_ms, execution), matcher.take_cost())
-
-
-def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes]]:
-    """Adds each dead letter's row. The rows are read in batches. The first is smaller, since many scans end early."""
-    size = _WINDOW // 2
-    while some := list(islice(entries, size)):
-        found, exists = reader.find(ids := arrays.ints([execution for _, _, execution in some]))
+    index_rows = rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards)
+    for entries in _windows(map(itemgetter(0), index_rows), namespace, range(matcher.since_ms, matcher.until_ms)):
+        found, exists = reader.find(ids := arrays.ints(entries["execution"]))
         if len(found) < len(ids):
             raise StoreCorrupt(f"execution {ids[~exists][0]} is in the index of dead letters, but its row is missing")
-        yield from zip(some, found.rows(), strict=True)
-        size = _WINDOW
+        found = found.where(may_match := matcher.may_match(found))
+        each = zip(entries["dead_ms"][may_match].tolist(), found.ids.tolist(), found.rows(), strict=True)
+        for dead_ms, execution, execution_row in each:
+            matcher.cost += LOOKUP_COST
+            if matcher.matches(execution, execution_row):
+                before = execution + 1 if backwards else execution - 1
+                yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
+            elif matcher.cost >= STEP_COST:
+                yield Step((dead_ms, execution), matcher.take_cost())
+        matcher.cost += LOOKUP_COST * (len(ids) - len(found))
+        if matcher.cost >= STEP_COST:
+            yield Step((entries["dead_ms"].item(-1), ids.item(-1)), matcher.take_cost())
+
+
+def _windows(index_keys: Iterator[bytes], namespace: int, times_ms: range) -> Iterator[Records]:
+    """Yields keys of dead letters in batches, until one has another namespace or time.
+
+    The batches start small and grow, since many scans end early.
+    """
+    size = _WINDOW // 2
+    while some := list(islice(index_keys, size)):
+        entries = np.frombuffer(b"".join(some), _DEAD_LETTER)
+        dead_ms = arrays.ints(entries["dead_ms"])
+        is_within = (entries["namespace"] == namespace) & (dead_ms >= times_ms.start) & (dead_ms < times_ms.stop)
+        if count := np.count_nonzero(np.logical_and.accumulate(is_within)):
+            yield entries[:count]
+        if count < size:
+            return
+        size = min(2 * size, _WIDE_WINDOW)
 
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
@@ -165,7 +177,8 @@ class _Search:
 
     def _matches(self, ids: Ints) -> Iterator[Step[int]]:
         matcher = self._matcher
-        found = matcher.candidates(self._reader.find(ids)[0])
+        found, _ = self._reader.find(ids)
+        found = found.where(matcher.may_match(found))
         self._window = _WIDE_WINDOW if found else _WIDEST_WINDOW
         for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
             if matcher.matches(execution, execution_row):

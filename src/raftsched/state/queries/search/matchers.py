@@ -6,6 +6,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Mask
 from raftsched.store.environment import View
 from raftsched.store.executions import families
 from raftsched.store.executions import index as execution_index
@@ -177,20 +178,19 @@ class ExecutionMatcher(_Matcher):
     def overlaps(self, earliest_ms: int, latest_ms: int) -> bool:
         return self.since_ms <= latest_ms and earliest_ms < self.until_ms
 
-    def candidates(self, found: ExecutionBatch) -> ExecutionBatch:
-        """Returns the executions that can match, by the conditions that array operations check cheaply."""
+    def may_match(self, found: ExecutionBatch) -> Mask:
+        """Returns whether each execution meets the conditions that array operations check cheaply."""
         self.cost += DECODE_COST + len(found) // 4
-        may_match = self._has_state[found["status"]]
+        may_match: Mask = self._has_state[found["status"]]
         if self.jobs is not None:
             may_match &= np.isin(found["job"], arrays.unpack(b"".join(self._job_keys)))
         if self._needs_error:
             may_match &= found.has_tail
-        found = found.where(may_match)
-        if not self._names:
-            return found
-        profiles = arrays.distinct(found["profile"])
-        matching = np.array([self._profile_matches(keys.pack_small_id(one)) for one in profiles.tolist()], np.bool_)
-        return found.where(matching[profiles.searchsorted(found["profile"])])
+        if self._names:
+            profiles = arrays.distinct(of_each := found["profile"][may_match])
+            matching = np.array([self._profile_matches(keys.pack_small_id(one)) for one in profiles.tolist()], np.bool_)
+            may_match[may_match.nonzero()] = matching[profiles.searchsorted(of_each)]
+        return may_match
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
         self.cost += 1
