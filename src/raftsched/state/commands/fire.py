@@ -47,9 +47,9 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         # The retries go first: a job that fires singly may cancel one, and would look for it in the due index.
         make_retries_ready(context, taken.retries)
     if len(taken.jobs):
-        # The payloads are prefetched for the leases, which will meet these jobs in a far more scattered order.
-        with context.prefetcher.batch(taken.jobs, "job_heads", "payloads"):
+        with context.prefetcher.batch("job_heads", taken.jobs):
             heads = JobHeads(context.writer, taken.jobs)
+        context.prefetcher.for_later("payloads", taken.jobs[heads.records["payload_bytes"] > 0])
         if not arrays.all_true(heads.records["state"] == rows.JOB_WAITING):
             raise ImpossibleState("a job is in the due index although its state is not WAITING")
         plan = FirePlan(context, heads, taken.due_ms)

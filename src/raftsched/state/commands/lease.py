@@ -220,7 +220,7 @@ def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
 
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     writer, tables = context.writer, context.tables
-    with context.prefetcher.batch(taken["job"], "payloads"):
+    with context.prefetcher.batch("payloads", taken["job"]):
         payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.job_keys())]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
         (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])

@@ -17,7 +17,7 @@ FIRST_SLOTS, MOST_SLOTS, KEPT_SLOTS = 1 << 7, 1 << 21, 1 << 16
 # Once the tails total this many bytes, all executions with tails are evicted.
 MOST_TAIL_BYTES = 32 << 20
 _TAIL_OVERHEAD_BYTES = 120
-_FILTER_MASK = (1 << 18) - 1
+_FILTER_MASK = (1 << 20) - 1
 # A cache that is this many times as large as the backlog shrinks, which empties it.
 _OVERSIZED = 128
 # The cache provides for a backlog whose ids span up to this many times its size.

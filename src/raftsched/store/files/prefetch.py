@@ -6,7 +6,7 @@ for the jobs of a midnight, which nothing has touched for a day.
 
 import os
 import resource
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -24,6 +24,8 @@ FEWEST_IDS = 64
 # Prefetching a page costs about an eighth of waiting for one on a fast disk, and is wasted if the page is cached. So it
 # is on only after a batch has made the disk read this much for each page, of which adjacent ids need few.
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
+# A batch that reads less than this does not make `for_later` try again.
+_NOTABLE_BYTES = 64 << 10
 _BLOCK_BYTES = 512
 # How many leaves `scan` prefetches after each key.
 LEAVES_AHEAD = 32
@@ -36,24 +38,37 @@ class Prefetcher:
 
     def __init__(self, data: Path) -> None:
         self._data = data
-        # The values of `tables` whose latest batch had to read from the disk.
-        self._cold: set[Sequence[str]] = set()
+        # The *cold* tables, whose latest batch had to read much from the disk.
+        self._cold: set[str] = set()
+        # Whether the last `for_later` was worth its cost, or a batch has read from the disk since.
+        self._tries_for_later = False
 
     @contextmanager
-    def batch(self, ids: Ints, *tables: str) -> Iterator[None]:
-        """Wraps the lookups of these ids. The named tables must have ids as keys."""
+    def batch(self, table: str, ids: Ints) -> Iterator[None]:
+        """Wraps the lookups of these ids, in a table that has ids as keys."""
         if len(ids) < FEWEST_IDS:
             yield
             return
         before = _read_bytes()
-        if tables in self._cold:
-            self._prefetch(np.sort(ids).astype(arrays.STORED_INT), tables)
+        if table in self._cold:
+            self._prefetch(table, _as_keys(ids))
         yield
         read_bytes = _read_bytes() - before
-        if read_bytes and read_bytes >= _COLD_BYTES_PER_PAGE * len(arrays.distinct(ids // _IDS_PER_PAGE)):
-            self._cold.add(tables)
+        self._tries_for_later |= read_bytes >= _NOTABLE_BYTES
+        if _is_cold(ids, read_bytes):
+            self._cold.add(table)
         else:
-            self._cold.discard(tables)
+            self._cold.discard(table)
+
+    def for_later(self, table: str, ids: Ints) -> None:
+        """Prefetches ids that later batches will look up in a more scattered order.
+
+        Each of those would miss too few pages for its own prefetching to pay, but together they would wait for all.
+        """
+        if self._tries_for_later and len(ids) >= FEWEST_IDS:
+            before = _read_bytes()
+            self._prefetch(table, _as_keys(ids))
+            self._tries_for_later = _is_cold(ids, _read_bytes() - before)
 
     @contextmanager
     def scan(self, table: str) -> Iterator[list[bytes]]:
@@ -66,9 +81,9 @@ class Prefetcher:
         before = _read_bytes()
         yield next_keys
         if next_keys and _read_bytes() > before:
-            self._prefetch(np.array(sorted(next_keys)), [table], LEAVES_AHEAD)
+            self._prefetch(table, np.array(sorted(next_keys)), LEAVES_AHEAD)
 
-    def _prefetch(self, wanted: _Keys, tables: Sequence[str], leaves_ahead: int = 0) -> None:
+    def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0) -> None:
         if not hasattr(os, "posix_fadvise"):
             return
         # The lookups do not depend on this advice. They read the same pages, so they report any that is corrupt.
@@ -77,8 +92,15 @@ class Prefetcher:
             pages = Pages(file.fileno())
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
-            for table in tables:
-                _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
+            _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
+
+
+def _as_keys(ids: Ints) -> _Keys:
+    return np.sort(ids).astype(arrays.STORED_INT)
+
+
+def _is_cold(ids: Ints, read_bytes: int) -> bool:
+    return read_bytes > 0 and read_bytes >= _COLD_BYTES_PER_PAGE * len(arrays.distinct(ids // _IDS_PER_PAGE))
 
 
 def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> None:

@@ -33,9 +33,9 @@ class Disk:
     def advise(self, descriptor: int, start: int, size: int, _advice: int) -> None:
         self._pages += [os.pread(descriptor, PAGE_BYTES, at) for at in range(start, start + size, PAGE_BYTES)]
 
-    def leaves_for(self, jobs: list[int], *, reads_bytes: int = 1 << 20) -> list[bytes]:
+    def leaves_for(self, jobs: list[int], *, reads_bytes: int = 1 << 20, table: str = "payloads") -> list[bytes]:
         self._pages = []
-        with self._prefetcher.batch(arrays.ints(jobs), "job_heads", "payloads"):
+        with self._prefetcher.batch(table, arrays.ints(jobs)):
             self.read_bytes += reads_bytes
         return self._leaves()
 
@@ -44,6 +44,11 @@ class Disk:
         with self._prefetcher.scan("payloads") as next_keys:
             self.read_bytes += reads_bytes
             next_keys += map(keys.pack_id, jobs)
+        return self._leaves()
+
+    def leaves_for_later(self, jobs: list[int]) -> list[bytes]:
+        self._pages = []
+        self._prefetcher.for_later("payloads", arrays.ints(jobs))
         return self._leaves()
 
     def _leaves(self) -> list[bytes]:
@@ -94,3 +99,15 @@ def test_a_scan_that_has_read_from_the_disk_prefetches_the_next_leaves(disk: Dis
     assert len(leaves) == 1 + prefetch.LEAVES_AHEAD
     # A leaf has at least six of the jobs, whose ids are even.
     assert set(jobs) >= set(range(256, 256 + 12 * prefetch.LEAVES_AHEAD, 2))
+
+
+def test_a_lease_that_misses_a_few_pages_makes_the_next_fire_prefetch(disk: Disk) -> None:
+    jobs = [*STORED[::50]]
+    assert not disk.leaves_for_later(jobs)
+    assert not any(disk.leaves_for(jobs, reads_bytes=64 << 10) for _ in range(2))
+    assert disk.leaves_for_later(jobs)
+    assert not disk.leaves_for_later(jobs), "the last attempt has read nothing from the disk"
+
+
+def test_an_empty_table_has_nothing_to_prefetch(disk: Disk) -> None:
+    assert not any(disk.leaves_for([*STORED], table="job_heads") for _ in range(2))
