@@ -9,6 +9,7 @@ Replicas must agree to the byte on every platform and NumPy version. Array code 
 * A sort whose keys may be equal is stable.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any
@@ -24,6 +25,8 @@ Records = NDArray[Any]
 # The stored form of ids and times. All of them are below 2 ** 63, so the bytes equal those of `keys.pack_id`.
 STORED_INT = np.dtype(">i8")
 _KEY = np.dtype("V8")
+# Up to this many values, Python counts faster than NumPy.
+_FEW_VALUES = 64
 
 
 def ints(values: Sequence[int] | NDArray[Any]) -> Ints:
@@ -109,6 +112,8 @@ def run_lengths(starts: Ints, total: int) -> Ints:
 
 def tally(values: Ints) -> tuple[Ints, Ints]:
     """Returns the distinct values in ascending order, and how often each occurs."""
+    if len(values) == 1:
+        return values, ints([1])
     ordered = np.sort(values)
     starts = run_starts(ordered)
     return ordered[starts], run_lengths(starts, len(values))
@@ -116,8 +121,8 @@ def tally(values: Ints) -> tuple[Ints, Ints]:
 
 def counts_by_value(values: Ints) -> dict[int, int]:
     """Returns how often each value occurs, in ascending order of value."""
-    if len(values) == 1:
-        return {values.item(): 1}
+    if len(values) <= _FEW_VALUES:
+        return dict(Counter(sorted(values.tolist()))) if len(values) != 1 else {values.item(): 1}
     found, counts = tally(values)
     return dict(zip(found.tolist(), counts.tolist(), strict=True))
 

@@ -13,7 +13,6 @@ bypass the log.
 """
 
 from collections.abc import Iterator
-from itertools import count, pairwise
 
 import numpy as np
 
@@ -96,18 +95,16 @@ class PointerReader:
 
     def in_pages(self, ids: Ints) -> Ints:
         """Returns the pointers as of the last checkpoint."""
-        of_each = ids // PAGE_IDS
+        of_each, offsets = np.divmod(ids, PAGE_IDS)
         pages = arrays.distinct(of_each)
         if len(pages) > _PAGES_AT_ONCE:
             pointers = np.empty_like(ids)
             for _, positions in arrays.positions_by_value(pages.searchsorted(of_each) // _PAGES_AT_ONCE):
                 pointers[positions] = self.in_pages(ids[positions])
             return pointers
-        return self._read(arrays.as_keys(pages))[ids + (pages.searchsorted(of_each) - of_each) * PAGE_IDS]
-
-    def _read(self, page_keys: list[bytes]) -> Ints:
-        """Returns a copy of these pages as one array, with PAGE_IDS pointers for each."""
-        return np.frombuffer(bytearray().join(map(_full, map(self._reads.cursor(self._table).get, page_keys))), _NUMBER)
+        joined = b"".join(map(_full, map(self._reads.cursor(self._table).get, arrays.as_keys(pages))))
+        found: Ints = np.frombuffer(joined, _NUMBER)[pages.searchsorted(of_each) * PAGE_IDS + offsets]
+        return found
 
     def ids_from(self, first: int) -> Iterator[Ints]:
         """Yields the existing ids from `first` on, a page at a time."""
@@ -182,16 +179,14 @@ class Pointers(PointerReader):
         # The state's digest, by which replicas are compared, hashes the changed pointers instead of the written pages,
         # which may be a hundred times as large.
         self._writer.note(self._table, _pack_pairs(ids, pointers))
-        of_each = ids // PAGE_IDS
-        starts = arrays.run_starts(of_each)
-        pages, former = of_each[starts], np.empty_like(pointers)
-        for first, (start, stop) in zip(count(0, _PAGES_AT_ONCE), pairwise([*starts[::_PAGES_AT_ONCE], len(ids)])):
-            some, part = pages[first : first + _PAGES_AT_ONCE], slice(start, stop)
-            joined = self._read(page_keys := arrays.as_keys(some))
-            places = ids[part] + (some.searchsorted(of_each[part]) - of_each[part]) * PAGE_IDS
-            former[part], joined[places] = joined[places], pointers[part]
-            for key, page in zip(page_keys, joined.reshape(-1, PAGE_IDS), strict=True):
-                self._put_page(key, page)
+        former = np.empty_like(pointers)
+        pages, offsets = np.divmod(ids, PAGE_IDS)
+        page_keys = arrays.as_keys(pages[arrays.run_starts(pages)])
+        stored = map(self._writer.cursor(self._table).get, page_keys)
+        for key, value, (start, stop) in zip(page_keys, stored, arrays.runs(pages), strict=True):
+            page, places = np.frombuffer(bytearray(_full(value)), _NUMBER), offsets[start:stop]
+            former[start:stop], page[places] = page[places], pointers[start:stop]
+            self._put_page(key, page)
         return former
 
     def _put_page(self, key: bytes, page: Ints) -> None:

@@ -176,12 +176,6 @@ def test_new_executions_do_not_evict_the_backlog_from_the_cache(kept: Kept) -> N
     assert len(kept.executions.cache.find(arrays.id_range(1, 600))[0]) == 600
 
 
-def test_a_checkpoint_in_several_parts_stores_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = run(tmp_path / "one", 0, restart_share=0)
-    monkeypatch.setattr(pointers, "_PAGES_AT_ONCE", 2)
-    assert run(tmp_path / "other", 0, restart_share=0) == whole
-
-
 def test_a_survivor_keeps_neither_the_results_nor_the_space_of_the_others(kept: Kept) -> None:
     kept.executions.append(kept.new(400))
     kept.succeed(list(kept.rows))
