@@ -31,8 +31,6 @@ _FLUSH_AFTER_S = 0.002
 # While more results are about to follow (see `is_streaming`), a flush is delayed by up to this long. It is cheapest for
 # the cluster if one message acknowledges a whole block.
 _MAX_LINGER_S = 0.05
-# Beyond this many buffered results, the flush also waits for running handlers; see `_flush_or_linger`.
-_LARGE_BATCH = 250
 # The buffer is flushed when it has this many results.
 _FLUSH_AT = 2_000
 # The buffer is also flushed when its results or its error texts reach this size. Messages stay small because a
@@ -390,15 +388,12 @@ class AckBuffer:
     def _start_timer(self) -> None:
         wait_s = 0.0 if not self._sent and self._is_idle() else _FLUSH_AFTER_S
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _MAX_LINGER_S, 0)
+        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _MAX_LINGER_S)
 
-    def _flush_or_linger(self, until_s: float, pending_before: int) -> None:
+    def _flush_or_linger(self, until_s: float) -> None:
         loop = asyncio.get_running_loop()
-        # At the end of a large lease, its last executions are running and none waits. They join its message as long as
-        # they keep finishing, so a slow handler delays the others' results by only one more check.
-        is_finishing = self.pending > max(pending_before, _LARGE_BATCH) and not self._is_idle()
-        if loop.time() < until_s and (is_finishing or self._is_streaming(self.pending)):
-            self._timer = loop.call_later(_FLUSH_AFTER_S, self._flush_or_linger, until_s, self.pending)
+        if loop.time() < until_s and self._is_streaming(self.pending):
+            self._timer = loop.call_later(_FLUSH_AFTER_S, self._flush_or_linger, until_s)
             self._on_flush()
         else:
             self.flush()

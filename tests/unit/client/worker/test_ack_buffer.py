@@ -143,34 +143,3 @@ def test_a_trickle_does_not_open_the_window_and_a_loss_narrows_it() -> None:
     window.sent(10)
     window.lost(10)
     assert window.free_bytes == MIN_WINDOW_BYTES
-
-
-@pytest.mark.parametrize(
-    ("buffered", "running", "finishing", "sent"), [(300, 5, 5, 305), (300, 5, 3, 303), (9, 5, 5, 9)]
-)
-async def test_a_large_batch_waits_for_the_running_handlers_only_while_they_keep_finishing(
-    monkeypatch: pytest.MonkeyPatch, buffered: int, running: int, finishing: int, sent: int
-) -> None:
-    monkeypatch.setattr("raftsched.client.worker.ack_buffer._MAX_LINGER_S", 2 * DEADLINE_S)
-    route, flushed = Stream(), asyncio.Event()
-
-    def finish_one() -> None:
-        if route.messages:
-            flushed.set()
-        elif ack_buffer.pending < buffered + finishing:
-            ack_buffer.succeeded(block, ack_buffer.pending + 1, 1_000, 2_000)
-
-    ack_buffer = AckBuffer(
-        choose_route=lambda _avoid: route,
-        on_resolved=lambda _block, _count: None,
-        on_flush=finish_one,
-        counts=ResultCounts(),
-        is_idle=lambda: ack_buffer.pending == buffered + running,
-    )
-    block = LeasedBlock(
-        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
-    )
-    for _ in range(buffered):
-        finish_one()
-    await asyncio.wait_for(flushed.wait(), DEADLINE_S)
-    assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [sent]
