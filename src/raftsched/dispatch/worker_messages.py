@@ -5,9 +5,9 @@ of operations: the size by which commands are batched into log entries. A large 
 """
 
 import itertools
+import sys
+from array import array
 from collections.abc import Iterable, Sequence
-
-import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -23,7 +23,6 @@ from raftsched.model.limits import (
 )
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
-from raftsched.store import arrays
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
@@ -93,7 +92,7 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 raise ProtocolViolation(
                     f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
                 )
-            if arrays.any_true(arrays.ints(values) < 0):
+            if count and min(values[:]) < 0:
                 raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
         if len(completed.results) not in (0, count):
             raise ProtocolViolation(
@@ -131,8 +130,11 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
 
 
 def _packed(numbers: Sequence[int]) -> bytes:
-    """Like `pack_ids`, for a repeated field. Recent protobuf versions give NumPy its content without Python objects."""
-    return np.asarray(numbers, np.uint64).astype(">u8").tobytes()
+    """Like `pack_ids`, but faster for a long repeated field."""
+    column = array("Q", numbers[:])
+    if sys.byteorder == "little":
+        column.byteswap()
+    return column.tobytes()
 
 
 def _packed_encodings(encodings: Sequence[int]) -> bytes:

@@ -26,7 +26,7 @@ from raftsched.store.writer import Writer
 STATUS_BITS = 8
 # A full page, with LMDB's header, fits into 4 KiB.
 PAGE_IDS = 500
-ENTRIES_PER_PAGE = 128
+ENTRIES_PER_PAGE = 64
 # A checkpoint waits for at least this many entries, which share its fixed cost.
 FEWEST_ENTRIES = 512
 # A log with this many pages or entries gets a checkpoint even with few entries per page. That bounds the time of a

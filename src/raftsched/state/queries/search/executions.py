@@ -115,7 +115,7 @@ def dead_letters(
 def _windows(index_keys: Iterator[bytes], namespace: int, times_ms: range) -> Iterator[Records]:
     """Yields keys of dead letters in batches, until one has another namespace or time.
 
-    The batches start small and grow, since many scans end early.
+    The first batch is smaller, since many scans end early.
     """
     size = _WINDOW // 2
     while some := list(islice(index_keys, size)):
@@ -126,7 +126,7 @@ def _windows(index_keys: Iterator[bytes], namespace: int, times_ms: range) -> It
             yield entries[:count]
         if count < size:
             return
-        size = min(2 * size, _WIDE_WINDOW)
+        size = _WINDOW
 
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
