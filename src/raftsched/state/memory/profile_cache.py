@@ -39,8 +39,8 @@ class ProfileCache:
     Invariants:
 
     * An id is never reused, and an interned row never changes, so a cached value is never stale.
-    * `_columns` and `_settings_numbers` hold numbers of `_settings`, so they are cleared with it. That
-      happens only between commands, and in Sweep.
+    * `_columns` and `_settings_numbers` hold numbers of `_settings`, so they are cleared with it. That happens
+      only between commands, and in Sweep.
     """
 
     def __init__(self, writer: Writer, *, by_namespace: bool) -> None:
