@@ -110,7 +110,7 @@ def run_lengths(starts: Ints, total: int) -> Ints:
     return stops - starts
 
 
-def tally(values: Ints) -> tuple[Ints, Ints]:
+def value_counts(values: Ints) -> tuple[Ints, Ints]:
     """Returns the distinct values in ascending order, and how often each occurs."""
     if len(values) == 1:
         return values, ints([1])
@@ -123,7 +123,7 @@ def counts_by_value(values: Ints) -> dict[int, int]:
     """Returns how often each value occurs, in ascending order of value."""
     if len(values) <= _FEW_VALUES:
         return dict(Counter(sorted(values.tolist()))) if len(values) != 1 else {values.item(): 1}
-    found, counts = tally(values)
+    found, counts = value_counts(values)
     return dict(zip(found.tolist(), counts.tolist(), strict=True))
 
 

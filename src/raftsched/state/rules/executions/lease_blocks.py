@@ -22,8 +22,8 @@ def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
     timeouts = sorted({traits.run_timeout_ms for traits in columns.counts} - {0})
     # Levels 1 to 3 list the profiles in order of first appearance.
     earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
-    tally = (arrays.ints([*earlier]), arrays.ints([*earlier.values()])) if earlier else arrays.tally(profiles)
-    block = lease_rows.pack(context.now_ms, timeouts, leased.ids, *tally)
+    counted = (arrays.ints([*earlier]), arrays.ints([*earlier.values()])) if earlier else arrays.value_counts(profiles)
+    block = lease_rows.pack(context.now_ms, timeouts, leased.ids, *counted)
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block)
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
