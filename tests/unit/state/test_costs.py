@@ -248,11 +248,10 @@ def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, fl
 @pytest.mark.parametrize(("jobs", "tenants"), [(1_500, 30), (8_000, 3_000)])
 def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: Path, jobs: int, tenants: int) -> None:
     spent = costs(tmp_path, jobs, tenants)
-    for name, most_calls in {"fire": 12.5, "lease": 24, "ack": 5.2}.items():
-        assert spent[name][0] <= most_calls, spent
-    assert spent["fire"][1] <= 0.08, spent
-    # A checkpoint of the pointers may fall into either command.
-    assert spent["lease"][1] + spent["ack"][1] <= 0.16, spent
+    for name, (most_calls, most_rows) in {"fire": (12.5, 0.08), "lease": (24, 0.05), "ack": (5.2, 0.15)}.items():
+        calls, rows = spent[name]
+        assert calls <= most_calls, spent
+        assert rows <= most_rows, spent
 
 
 @pytest.mark.parametrize("by", ["tenant", "concurrency_key"])
