@@ -5,8 +5,6 @@ of operations: the size by which commands are batched into log entries. A large 
 """
 
 import itertools
-import sys
-from array import array
 from collections.abc import Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
@@ -113,9 +111,9 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
         result_bytes += size_bytes
         command.ack.blocks.add(
             token=fitting.token,
-            executions=_packed(fitting.execution_ids),
-            started_ms=_packed(fitting.started_ms),
-            ended_ms=_packed(fitting.ended_ms),
+            executions=pack_ids(fitting.execution_ids[:]),
+            started_ms=pack_ids(fitting.started_ms[:]),
+            ended_ms=pack_ids(fitting.ended_ms[:]),
             results=results,
             result_encodings=_packed_encodings(fitting.result_encodings[:]),
         )
@@ -127,14 +125,6 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     command.ack.SetInParent()
     parts = in_parts(command, items - len(too_large.failures))
     return parts + in_parts(*fail_command(too_large)) if too_large.failures else parts
-
-
-def _packed(numbers: Sequence[int]) -> bytes:
-    """Like `pack_ids`, but faster for a long repeated field."""
-    column = array("Q", numbers[:])
-    if sys.byteorder == "little":
-        column.byteswap()
-    return column.tobytes()
 
 
 def _packed_encodings(encodings: Sequence[int]) -> bytes:
