@@ -199,16 +199,16 @@ class CommandBuilder:
             self._add_labels(new, dict(labels))
         if kind == "dependencies":
             new.upstreams = id_columns.pack_ids(checked_upstreams(job.dependencies))
-            self._fingerprint.update(with_length(new.upstreams))
+            self._fingerprint.update(length_prefixed(new.upstreams))
         elif waits_for is not None:
             new.upstream_positions.extend(waits_for.positions)
-            self._fingerprint.update(with_length(id_columns.pack_ids(waits_for.positions)))
+            self._fingerprint.update(length_prefixed(id_columns.pack_ids(waits_for.positions)))
 
     def add_nodes(self, names: Sequence[str]) -> None:
         """Makes the added jobs the steps of one workflow, with these step names."""
         self._create.nodes.extend(names)
         for name in names:
-            self._fingerprint.update(with_length(name.encode()))
+            self._fingerprint.update(length_prefixed(name.encode()))
 
     def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
         """Returns the finished command, with `key` in `key_namespace` as its idempotency key."""
@@ -217,11 +217,11 @@ class CommandBuilder:
         # The fingerprint is the request's hash, by which a retry is recognized. So far it covers only each job's
         # indexes into the command's lists of profiles and schedules. Now add the contents of those lists.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
-            self._fingerprint.update(with_length(shared))
+            self._fingerprint.update(length_prefixed(shared))
         if any(self._job_keys):
             job_keys.set_keys(create, self._job_keys, self._key_policies)
             # No key contains a line break.
-            self._fingerprint.update(with_length("\n".join(self._job_keys).encode()))
+            self._fingerprint.update(length_prefixed("\n".join(self._job_keys).encode()))
             self._fingerprint.update(bytes(map(len, self._key_policies)) + b"".join(self._key_policies))
         _shorten_tick_tables(create.schedules)
         create.key_namespace = key_namespace
@@ -298,7 +298,7 @@ class CommandBuilder:
             )
         for label, value in sorted(labels.items()):
             validate.check_label(label, value)
-            self._fingerprint.update(with_length(label.encode()) + with_length(value.encode()))
+            self._fingerprint.update(length_prefixed(label.encode()) + length_prefixed(value.encode()))
         new.labels.update(labels)
 
     def _add_profile(self, serialized: bytes) -> int:
@@ -402,7 +402,7 @@ def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
         raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
 
 
-def with_length(data: bytes) -> bytes:
+def length_prefixed(data: bytes) -> bytes:
     return _LENGTH.pack(len(data)) + data
 
 

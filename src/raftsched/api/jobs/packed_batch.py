@@ -20,9 +20,9 @@ from raftsched.api.jobs.convert import (
     FINGERPRINT_JOB,
     CommandBuilder,
     Times,
+    length_prefixed,
     refuse_output_fields,
     ties_settings_to_schedule,
-    with_length,
 )
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileTemplate, job_settings, profile_template
 from raftsched.api.schedules.cached_crons import simple_cron
@@ -137,8 +137,8 @@ class _PackedBuilder(CommandBuilder):
             validate.check_label(key, "")
             _check_texts(distinct, limits.LABEL_VALUE_MAX_LENGTH)
             self._create.packed.labels.add(key=key, jobs=[*values], values=[*values.values()])
-            key_print = with_length(key.encode())
-            print_of = {value: key_print + with_length(value.encode()) for value in distinct}
+            key_print = length_prefixed(key.encode())
+            print_of = {value: key_print + length_prefixed(value.encode()) for value in distinct}
             for number, value in values.items():
                 prints[number] += print_of[value]
         return counts, prints
