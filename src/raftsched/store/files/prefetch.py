@@ -24,7 +24,7 @@ FEWEST_IDS = 64
 # Prefetching a page costs about an eighth of waiting for one on a fast disk, and is wasted if the page is cached. So it
 # is on only after a batch has made the disk read this much for each page, of which adjacent ids need few.
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
-# A batch that reads less than this does not make `for_later` try again.
+# A step that reads less than this has missed too few pages to make `for_later` try again, or `scan` prefetch.
 _NOTABLE_BYTES = 64 << 10
 _BLOCK_BYTES = 512
 # How many leaves `scan` prefetches after each key.
@@ -74,13 +74,13 @@ class Prefetcher:
     def scan(self, table: str) -> Iterator[list[bytes]]:
         """Wraps one step of a scan over ranges of a table whose keys all have the same length.
 
-        Add the keys at which the next step will continue to the yielded list. If this step has read from the disk, the
-        leaves that follow them are prefetched, so that the next steps do not have to.
+        Add the keys at which the next step will continue to the yielded list. If this step has read much from the disk,
+        the leaves that follow them are prefetched, so that the next steps do not have to.
         """
         next_keys: list[bytes] = []
         before = _read_bytes()
         yield next_keys
-        if next_keys and _read_bytes() > before:
+        if next_keys and _read_bytes() - before >= _NOTABLE_BYTES:
             self._prefetch(table, np.array(sorted(next_keys)), LEAVES_AHEAD)
 
     def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0) -> None:

@@ -92,9 +92,9 @@ def test_an_unreadable_file_is_left_to_the_lookups_to_report(disk: Disk) -> None
     assert not disk.leaves_for([*STORED])
 
 
-def test_a_scan_that_has_read_from_the_disk_prefetches_the_next_leaves(disk: Disk) -> None:
-    assert not disk.leaves_after([256], reads_bytes=0)
-    leaves = disk.leaves_after([256], reads_bytes=PAGE_BYTES)
+def test_a_scan_that_has_read_much_from_the_disk_prefetches_the_next_leaves(disk: Disk) -> None:
+    assert not disk.leaves_after([256], reads_bytes=PAGE_BYTES)
+    leaves = disk.leaves_after([256], reads_bytes=64 << 10)
     jobs = sorted(int(job) for leaf in leaves for job in set(re.findall(rb"<(\d+)>", leaf)))
     assert len(leaves) == 1 + prefetch.LEAVES_AHEAD
     # A leaf has at least six of the jobs, whose ids are even.
