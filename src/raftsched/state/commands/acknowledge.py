@@ -38,8 +38,7 @@ _ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    check_ack(context, command)
-    blocks = command.blocks[:]
+    blocks, reported = command.blocks[:], checked_results(context, command)
     leased, positions, stale = reports.match(
         context,
         blocks,
@@ -54,20 +53,20 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
             arrays.unpack(b"".join([block.ended_ms for block in blocks]))[positions],
         )
         returned = leased.changed(started_ms=started_ms, ended_ms=ended_ms)
-        results = _stored_results(blocks)
+        results = _stored_results(blocks, reported)
         lease_blocks.end(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 
 
-def _stored_results(blocks: Sequence[command_pb2.CompletedBlock]) -> list[bytes]:
+def _stored_results(blocks: Sequence[command_pb2.CompletedBlock], reported: Sequence[list[bytes]]) -> list[bytes]:
     """Returns the stored result of each reported execution, or nothing if no block has results."""
     found: list[bytes] = []
-    for block in blocks if any(block.results for block in blocks) else ():
+    for block, results in zip(blocks, reported, strict=True) if any(reported) else ():
         count = len(block.executions) // keys.ID_BYTES
         encodings = map(_ENCODING_BYTES.__getitem__, block.result_encodings or bytes(count))
-        found += map(add, encodings, block.results[:]) if block.results else [b""] * count
+        found += map(add, encodings, results) if results else [b""] * count
     return found
 
 
@@ -111,7 +110,9 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         end_as_revoked(context, execution_key, execution_row)
 
 
-def check_ack(context: ApplyContext, command: command_pb2.Ack) -> None:
+def checked_results(context: ApplyContext, command: command_pb2.Ack) -> list[list[bytes]]:
+    """Validates the whole command, and returns the results of each of its blocks. Raises InvalidField."""
+    reported = [block.results[:] for block in command.blocks]
     has_encodings = context.level >= levels.LEVEL_4
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
@@ -119,11 +120,12 @@ def check_ack(context: ApplyContext, command: command_pb2.Ack) -> None:
         count = len(block.executions) // keys.ID_BYTES
         check_time_column(block.started_ms, f"{field}.started_ms", count)
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
-        if block.results:
-            _check_results(block.results[:], f"{field}.results", count)
+        if reported[number]:
+            _check_results(reported[number], f"{field}.results", count)
         if has_encodings and len(block.result_encodings) not in (0, len(block.results)):
             raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
+    return reported
 
 
 def check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:

@@ -9,7 +9,7 @@ from operator import sub
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.acknowledge import STARTED_BEFORE, check_ack, check_blocks
+from raftsched.state.commands.acknowledge import STARTED_BEFORE, check_blocks, checked_results
 from raftsched.state.context import ApplyContext, check_time
 from raftsched.state.results import Acknowledged
 from raftsched.state.rules.executions import completions, lease_blocks, run_times
@@ -33,7 +33,7 @@ Transition = Callable[[int, Sequence[Group]], bool]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    check_ack(context, command)
+    checked_results(context, command)
     stale: list[int] = []
     for block in command.blocks:
         positions = _BlockPositions(block.executions)
