@@ -9,7 +9,7 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
-from raftsched.client.messages.results import encode_result, encodings_of, to_compact_json
+from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2
 
@@ -46,7 +46,7 @@ class ChildCalls(ClientPart):
         except PlainFailure as failure:
             raise InvalidField(str(failure), field="value") from None
         request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))
-        (request.encoding,) = encodings_of([encoded])
+        request.encoding = encoding_of(encoded)
         response = await self._pool.call(
             lambda stubs: stubs.children.SignalJob, request, timeout_s=self._timeout_s, mutates=True
         )

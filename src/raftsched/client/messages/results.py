@@ -3,7 +3,7 @@
 import base64
 import inspect
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 from raftsched.client.errors import InvalidField
@@ -66,8 +66,8 @@ def with_encoding(result: bytes, encoding: int) -> bytes:
     return _CLASSES.get(encoding, bytes)(result)
 
 
-def encodings_of(results: Sequence[bytes]) -> list[execution_pb2.ResultEncoding]:
-    return [getattr(result, "encoding", _NoValue.encoding) for result in results]
+def encoding_of(result: bytes) -> execution_pb2.ResultEncoding:
+    return result.encoding if isinstance(result, EncodedResult) else _NoValue.encoding
 
 
 def encode_result(
@@ -82,12 +82,13 @@ def encode_result(
     """
     if result is None:
         return _NO_VALUE
-    if isinstance(result, _BYTES):
+    is_plain = type(result) in _PLAIN_VALUES
+    if not is_plain and isinstance(result, _BYTES):
         encoded = result if isinstance(result, EncodedResult) else BytesResult(result)
-    elif isinstance(result, str):
+    elif not is_plain and isinstance(result, str):
         encoded = TextResult(result.encode(errors="replace"))
     else:
-        if type(result) not in _PLAIN_VALUES:
+        if not is_plain:
             reject_unevaluated(result, what)
         try:
             encoded = JsonResult(to_json(result).encode(errors="replace"))

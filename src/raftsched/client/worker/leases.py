@@ -15,7 +15,7 @@ from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.worker.handlers import Handler
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -48,8 +48,8 @@ class LeasedBlock(Block):
 
     Invariant: an execution starts at most once, and never after it was added to `dropped`.
 
-    Invariant: `done_ids`, `done_started_ms` and `done_ended_ms` have the same length. `done_results` has that length
-    too, or is empty.
+    Invariant: `done_ids`, `done_started_ms` and `done_ended_ms` have the same length. `done_results` and
+    `done_encodings` have that length too, or are both empty.
     """
 
     def __init__(
@@ -81,8 +81,9 @@ class LeasedBlock(Block):
         self.done_ids: list[int] = []
         self.done_started_ms: list[int] = []
         self.done_ended_ms: list[int] = []
-        # Stays empty until one of these successes has a result.
+        # These stay empty until one of the successes has a result.
         self.done_results: list[bytes] = []
+        self.done_encodings: list[execution_pb2.ResultEncoding] = []
 
     @cached_property
     def shortest_run_timeout_ms(self) -> int:

@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.client import Client, InvalidField, JobSpec
-from raftsched.client.messages.results import encode_result, encodings_of
+from raftsched.client.messages.results import encode_result, encoding_of
 from raftsched.dispatch.worker_messages import ack_commands
 from raftsched.model.errors import ProtocolViolation
 from raftsched.model.limits import RESULT_MAX_BYTES
@@ -24,7 +24,7 @@ def ack_of(token: int, ids: list[int], results: list[bytes]) -> worker_pb2.Ack:
         started_ms=times,
         ended_ms=times,
         results=results,
-        result_encodings=encodings_of(results),
+        result_encodings=map(encoding_of, results),
     )
     return ack
 
