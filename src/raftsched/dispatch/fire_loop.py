@@ -29,11 +29,11 @@ READY_ENOUGH_SHARED = 1_000_000
 # replicated clock, which advances with each entry.
 CLOCK_BEHIND_WAIT_S = 0.01
 # The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease.
-# Retries with jitter come due one by one, and each would otherwise cost a command.
+# Jobs with jitter come due one by one, and each would otherwise cost a command.
 BACKLOG_WAIT_S = 0.05
-# Without a backlog, each such retry would cost a Lease and an Ack as well. So after a Fire of retries alone, rows that
-# are due before the next multiple of this period wait for it. It divides a second, so it delays no cron tick.
-RETRY_PERIOD_MS = 50
+# Retries come due one by one too, and without a backlog each would cost a Lease and an Ack as well. So after a Fire of
+# retries alone, those that are due before the next multiple of this period wait for it, or for the next due job.
+RETRY_PERIOD_MS, BACKLOG_RETRY_PERIOD_MS = 100, 250
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 
@@ -66,6 +66,10 @@ class FireLoop:
         # The monotonic time at which BACKLOG_WAIT_S ends. The wait applies only while the backlog lasts: a limited
         # tenant's executions, for example, count as leasable only until its one free slot is taken.
         self._backlog_wait_end_s = 0.0
+        # The times at which due retries alone cause no Fire. The range has a start, since the clock may be set back.
+        self._retry_wait_ms = range(0)
+        # When that wait ends or a job is due, whichever is first, as of `_read_at_index`. None until it is needed.
+        self._wake_ms: int | None = None
         # The owner of each shard, as last seen.
         self._owners: tuple[int, ...] = ()
         # The shards that this node owns.
@@ -103,6 +107,11 @@ class FireLoop:
             return wait_s
         if now_s < self._backlog_wait_end_s and self._all_workers_have_a_backlog():
             return self._backlog_wait_end_s - now_s
+        if now_ms in self._retry_wait_ms:
+            if self._wake_ms is None:
+                self._wake_ms = self._machine.only_retries_before_ms(self._shards, self._retry_wait_ms.stop)
+            if self._wake_ms > now_ms:
+                return (self._wake_ms - now_ms) / 1000
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
         self._in_flight = True
@@ -126,16 +135,21 @@ class FireLoop:
     def _on_result(self, result: Result) -> None:
         self._in_flight = False
         self._read_at_index = -1
+        self._retry_wait_ms = range(0)
         self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
-        elif not result.more and self._all_workers_have_a_backlog():
-            self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
-        elif not result.more and result.only_retries and (due_ms := self._due_ms()) is not None:
-            end_ms = (self._machine.now_ms // RETRY_PERIOD_MS + 1) * RETRY_PERIOD_MS
-            if due_ms < end_ms:
-                wait_ms = end_ms - max(self._clock.wall_ms(), self._machine.now_ms)
-                self._not_before_s = self._clock.monotonic() + wait_ms / 1000
+        elif not result.more:
+            if has_backlog := self._all_workers_have_a_backlog():
+                self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
+            if result.only_retries:
+                self._defer_retries(BACKLOG_RETRY_PERIOD_MS if has_backlog else RETRY_PERIOD_MS)
+
+    def _defer_retries(self, period_ms: int) -> None:
+        """Lets retries wait for the end of the current period, if the next row is due within it."""
+        end_ms = (self._machine.now_ms // period_ms + 1) * period_ms
+        if (due_ms := self._due_ms()) is not None and due_ms < end_ms:
+            self._retry_wait_ms = range(self._machine.now_ms, end_ms)
 
     def _all_workers_have_a_backlog(self) -> bool:
         served = self._served_queues()
@@ -154,7 +168,7 @@ class FireLoop:
             self._read_at_index = -1
             self._ahead.reset()
         if self._read_at_index != self._machine.applied_index:
-            self._read_at_index = self._machine.applied_index
+            self._read_at_index, self._wake_ms = self._machine.applied_index, None
             self._next_due_ms = self._machine.next_due_ms(self._shards) if self._shards else None
         return self._next_due_ms
 

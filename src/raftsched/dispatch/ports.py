@@ -28,6 +28,9 @@ class MachineViews(Protocol):
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
+    def only_retries_before_ms(self, shards: Sequence[int], until_ms: int) -> int:
+        """Returns a time, at most `until_ms`, before which no job of these shards is due."""
+
     def scan_due(self, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
         """Returns up to `limit` due entries, from the position `start` up to `until_ms`, with their lanes."""
 

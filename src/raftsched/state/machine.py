@@ -44,6 +44,7 @@ from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
+from raftsched.store.due import reading
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
 from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
@@ -310,6 +311,10 @@ class Machine:
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         """Returns the earliest due time in these shards of the due index; None if they are empty."""
         return self._context.due.next_due_ms(shards)
+
+    def only_retries_before_ms(self, shards: Sequence[int], until_ms: int) -> int:
+        """Returns a time, at most `until_ms`, before which no job of these shards is due."""
+        return reading.only_retries_before_ms(self._context.writer, shards, until_ms)
 
     def scan_due(self, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
         """Returns up to `limit` entries of the due index, with the lanes that their executions will join.

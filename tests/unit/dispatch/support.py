@@ -45,6 +45,8 @@ class Views:
     ready_by_queue: dict[str, int] = field(default_factory=dict)
     shard_owners: tuple[int, ...] = (1,) * 32
     due_ms: int | None = None
+    # The earliest due time of a job. Anything that is due before it is a retry.
+    job_due_ms: int | None = None
     deadline_ms: int | None = None
     needs: list[object] = field(default_factory=list)
 
@@ -86,6 +88,9 @@ class Views:
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         return self.due_ms if shards else None
+
+    def only_retries_before_ms(self, _shards: Sequence[int], until_ms: int) -> int:
+        return min(until_ms, self.job_due_ms or until_ms)
 
     def scan_due(self, _shards: Sequence[int], _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
         return DueLanes(spans.NO_ENTRIES, [], None)

@@ -84,18 +84,44 @@ def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
 
 @pytest.mark.parametrize(
     ("only_retries", "more", "next_ms", "wait_s"),
-    [(True, False, 11, 0.04), (False, False, 11, 0.001), (True, True, 11, 0.001), (True, False, 50, 0.001)],
+    [(True, False, 11, 0.089), (False, False, 11, None), (True, True, 11, None), (True, False, 100, None)],
     ids=["retries", "jobs", "more are due", "a lone retry"],
 )
-def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float) -> None:
+def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float | None) -> None:
     views = Views(due_ms=0, now_ms=1_000_010)
     loop, submitted, _ = make(views, "default")
     loop.step()
     views.due_ms = 1_000_000 + next_ms
     submitted.resolve(Fired(count=1, more=more, only_retries=only_retries))
-    views.due_ms = 1_000_011
+    views.due_ms = views.now_ms = 1_000_011
     views.applied_index += 1
     assert loop.step() == pytest.approx(wait_s)
+    assert len(submitted.commands) == (1 if wait_s else 2)
+
+
+@pytest.mark.parametrize(("ready", "wait_s"), [(0, 0.04), (BACKLOG_FROM, 0.19)])
+def test_a_job_does_not_wait_with_the_retries_before_it(ready: int, wait_s: float) -> None:
+    views = Views(due_ms=1_000_000, now_ms=1_000_000, ready_by_queue={"default": ready})
+    loop, submitted, clock = make(views, "default")
+    loop.step()
+    submitted.resolve(Fired(count=1, more=False, only_retries=True))
+    clock.wall, clock.now_s = 1_000_060, clock.now_s + 0.06
+    assert loop.step() == pytest.approx(wait_s)
+    views.job_due_ms, views.applied_index = 1_000_070, views.applied_index + 1
+    assert loop.step() == pytest.approx(0.01)
+    clock.wall += 10
+    loop.step()
+    assert len(submitted.commands) == 2
+
+
+def test_retries_do_not_wait_for_a_clock_that_was_set_back() -> None:
+    views = Views(due_ms=0, now_ms=1_000_000)
+    loop, submitted, clock = make(views, "default")
+    loop.step()
+    submitted.resolve(Fired(count=1, more=False, only_retries=True))
+    views.now_ms = clock.wall = 500_000
+    loop.step()
+    assert len(submitted.commands) == 2
 
 
 def test_a_lost_fire_does_not_stop_the_loop() -> None:

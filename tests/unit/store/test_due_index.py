@@ -111,6 +111,9 @@ class Comparison:
         first_ms = min((keys.due_ms_of(key) for key in self.kinds if key[1] in shards), default=None)
         assert self.index.next_due_ms(shards) == reading.first_ms(self.writer, shards) == first_ms
         assert reading.last_ms(self.writer) == max(map(keys.due_ms_of, self.kinds), default=None)
+        jobs = [key for key, kind in self.kinds.items() if kind != rows.DUE_RETRY and key[1] in shards]
+        job_ms = min([until_ms, *map(keys.due_ms_of, jobs)])
+        assert reading.only_retries_before_ms(self.writer, shards, until_ms) == job_ms
         assert due_entries(self.writer) == sorted(self.kinds.items())
         for row in self.writer.cursor(self.writer.tables.due):
             assert len(spans.chunk_of(*row)) <= CHUNK_SPANS * SPAN_BYTES

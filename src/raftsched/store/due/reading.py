@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 import numpy as np
 
-from raftsched.store import arrays, keys
+from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Records
 from raftsched.store.cursors import seek_back
 from raftsched.store.due import spans
@@ -20,6 +20,7 @@ from raftsched.store.environment import Reads
 
 # Later than every due time, even one to which jitter or a backoff was added.
 NEVER_MS = 1 << 62
+_RETRY_CHUNKS = 8
 
 
 def first_ms(reader: Reads, shards: Iterable[int]) -> int | None:
@@ -28,6 +29,20 @@ def first_ms(reader: Reads, shards: Iterable[int]) -> int | None:
     prefixes = map(keys.due_shard, shards)
     heads = [cursor.key() for prefix in prefixes if cursor.set_range(prefix) and cursor.key().startswith(prefix)]
     return min(map(keys.due_ms_of, heads), default=None)
+
+
+def only_retries_before_ms(reader: Reads, shards: Iterable[int], until_ms: int) -> int:
+    """Returns the earliest due time of a job in these shards, or `until_ms` if that is earlier.
+
+    To bound the work, a shard's retries count as jobs after _RETRY_CHUNKS chunks of them.
+    """
+    for shard in shards:
+        for number, chunk in enumerate(_chunks(reader, shard, b"", until_ms)):
+            kinds = chunk[spans.KINDS]
+            if rest := kinds.lstrip(rows.DUE_RETRY) if number < _RETRY_CHUNKS else kinds:
+                until_ms = min(until_ms, keys.due_ms_of(chunk[-len(rest) * SPAN_BYTES :]))
+                break
+    return until_ms
 
 
 def last_ms(reader: Reads) -> int | None:
