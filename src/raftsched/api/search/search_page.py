@@ -6,7 +6,8 @@ client continues with the next page token.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -26,6 +27,10 @@ PAGE_MAX_COST = 30_000
 PAGE_S = 0.03
 # The time limit does not end a page below this cost, so that a short search is complete in one page on any machine.
 PAGE_LEAST_COST = 8_000
+# A scan decodes rows in batches, and ends with its slice. So that the rest of a batch is not decoded in vain, the scan
+# continues within this budget, and leaves its steps to the next slices.
+READ_AHEAD_COST = 500
+READ_AHEAD_S = 0.0005
 
 
 class SearchPage(Generic[Item, Position]):
@@ -48,6 +53,10 @@ class SearchPage(Generic[Item, Position]):
         self._end_s = self._clock() + PAGE_S
         self._cost = self._size_bytes = 0
         self.items: list[Item] = []
+        # The steps that were read ahead, from the position at which the last slice ended. They are valid only for views
+        # of the same applied index, because a later entry may remove what their rows refer to.
+        self._ahead: deque[Step[Position]] = deque()
+        self._ahead_index = 0
 
     async def fill(self, store: Store, position: Position) -> Position | None:
         """Collects `items` from `position` on.
@@ -66,8 +75,10 @@ class SearchPage(Generic[Item, Position]):
         """Scans from `start` until the slice's budget is used up. Returns the next position, or None at the end."""
         end_cost, end_s = min(self._cost + SLICE_COST, PAGE_MAX_COST), self._clock() + SLICE_S
         is_over = False
-        for position, cost, found in self._scan(view, start):
+        for step in (steps := self._steps(view, start)):
+            position, cost, found = step
             if is_over:
+                self._read_ahead(step, steps)
                 return position
             self._cost += cost
             if found is not None:
@@ -77,6 +88,24 @@ class SearchPage(Generic[Item, Position]):
                     self._size_bytes += item.ByteSize()
             is_over = self._cost >= end_cost or self._clock() >= end_s or (found is not None and self._is_full())
         return None
+
+    def _steps(self, view: View, start: Position) -> Iterator[Step[Position]]:
+        """Yields the steps from `start` on: those in `_ahead`, and then those of a new scan."""
+        if (index := view.state().applied_index) != self._ahead_index:
+            self._ahead, self._ahead_index = deque(), index
+        while len(self._ahead) > 1:
+            yield self._ahead.popleft()
+        yield from self._scan(view, self._ahead.pop().position if self._ahead else start)
+
+    def _read_ahead(self, unused: Step[Position], later: Iterator[Step[Position]]) -> None:
+        """Keeps the step at which a slice ends, and some later ones if the slice has begun a scan."""
+        self._ahead.appendleft(unused)
+        if len(self._ahead) > 1 or self._is_full():
+            return
+        cost, wanted, end_s = unused.cost, self._limit - len(self.items), self._clock() + READ_AHEAD_S
+        while wanted and cost < READ_AHEAD_COST and self._clock() < end_s and (step := next(later, None)):
+            self._ahead.append(step)
+            cost, wanted = cost + step.cost, wanted - (step.found is not None)
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST

@@ -118,8 +118,11 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     return {newest, *retired, *steps, *moved, *predecessors.of_job(view, namespace, name, newest)} - {0}
 
 
-def derived_state(view: View, job_row: bytes) -> int:
-    """Returns the job's raftsched.v1.JobState. For a one-off job that has fired, it follows from the last execution."""
+def derived_state(view: View, job_row: bytes, last_row: bytes | None = None) -> int:
+    """Returns the job's raftsched.v1.JobState. For a one-off job that has fired, it follows from the last execution.
+
+    A caller that has read `last_execution_row` already may pass it as `last_row`.
+    """
     stored = job_row[rows.JOB_STATE]
     if stored == rows.JOB_CANCELLED:
         return job_pb2.JOB_STATE_CANCELLED
@@ -134,11 +137,11 @@ def derived_state(view: View, job_row: bytes) -> int:
         return job_pb2.JOB_STATE_NOT_NEEDED if is_error_step else job_pb2.JOB_STATE_UPSTREAM_FAILED
     if stored != rows.JOB_FIRED:
         return job_pb2.JOB_STATE_SCHEDULED
-    execution_row = ExecutionReader(view).get(job_row[rows.JOB_LAST_EXECUTION])
-    if execution_row is None:
-        raise StoreCorrupt(f"execution {keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])} of a job is missing")
-    status = ExecutionState(execution_row[rows.EXECUTION_STATUS])
-    return _STATE_OF_FIRED.get(status, job_pb2.JOB_STATE_ACTIVE)
+    last = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
+    status = last_row[rows.EXECUTION_STATUS] if last_row else ExecutionReader(view).status(last)
+    if status is None:
+        raise StoreCorrupt(f"execution {last} of a job is missing")
+    return _STATE_OF_FIRED.get(ExecutionState(status), job_pb2.JOB_STATE_ACTIVE)
 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
@@ -188,10 +191,11 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     workflow = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
     shared_bytes = profile.ByteSize() + (schedule.ByteSize() if schedule is not None else 0)
     key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
+    last_row = last_execution_row(view, job_row)
     return JobRecord(
         job,
         row,
-        derived_state(view, job_row),
+        derived_state(view, job_row, last_row),
         profile,
         schedule,
         payload,
@@ -201,7 +205,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         keys.unpack_id(workflow) if workflow is not None else 0,
         step=step_name(view, job) if workflow is not None else None,
         completed_paused_ms=_completed_paused_ms(view, job) if row.state == rows.JOB_COMPLETED else 0,
-        last_execution_row=last_execution_row(view, job_row),
+        last_execution_row=last_row,
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         key=key.text,
         sends=key.sends,

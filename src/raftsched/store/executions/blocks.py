@@ -110,19 +110,16 @@ class Block:
         if self._results_at > len(value):
             raise StoreCorrupt(f"a block of executions has {len(value)} bytes, which contradicts its header")
 
-    def __contains__(self, execution_key: bytes) -> bool:
-        return self._find(execution_key, _HEADER.size, self._template_at) is not None
-
     @cached_property
     def ids(self) -> Ints:
         return arrays.unpack(self.value[_HEADER.size : self._template_at])
 
     def executions(self, positions: Ints) -> ExecutionBatch:
         """Returns the executions at these positions of `ids`."""
-        return self._decoded.take(positions)
+        return self.decoded.take(positions)
 
     @cached_property
-    def _decoded(self) -> ExecutionBatch:
+    def decoded(self) -> ExecutionBatch:
         value = self.value
         records = bytearray(value[self._template_at : self._varying_at]) * self.count
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
@@ -132,13 +129,18 @@ class Block:
         with_tails = id_columns.unpack_ids(value[self._tails_at : self._extras_at])
         return ExecutionBatch(self.ids, np.frombuffer(records, RECORD), dict(zip(with_tails, tails, strict=True)))
 
-    def positions(self, wanted: Ints) -> Ints:
+    def executions_with(self, wanted: Ints) -> ExecutionBatch:
+        """Returns the executions with these ids, in this order."""
         ids = self.ids
+        # A scan usually wants a contiguous part of the block, which needs neither a sort nor a copy.
+        start = self.position(keys.pack_id(wanted.item(0)))
+        if ids[start : start + len(wanted)].tobytes() == wanted.tobytes():
+            return self.decoded.part(start, start + len(wanted))
         order = ids.argsort(kind="stable")
         found = order.take(ids[order].searchsorted(wanted), mode="clip")
         if not arrays.all_true(ids[found] == wanted):
             raise StoreCorrupt("an execution is not in the block that it points to")
-        return found
+        return self.executions(found)
 
     def position(self, execution_key: bytes) -> int:
         found = self._find(execution_key, _HEADER.size, self._template_at)

@@ -316,7 +316,9 @@ def ranges_among(reader: Reads, jobs: Sequence[int]) -> Iterator[tuple[ChildRang
 
 def range_of(reader: Reads, job: int) -> ChildRange | None:
     """Returns the range that has this job; None if the job is no child."""
-    return next((found for found, _ in ranges_among(reader, [job])), None)
+    for found, _ in ranges_among(reader, [job]):
+        return found
+    return None
 
 
 def ranges_beyond(reader: Reads, job: int, *, backwards: bool) -> Iterator[ChildRange]:

@@ -67,8 +67,7 @@ class ExecutionReader:
             if not number:
                 parts.append(self.earlier.batch(wanted))
             elif len(wanted) >= FEW:
-                block = self._block(number)
-                parts.append(block.executions(block.positions(wanted)))
+                parts.append(self._block(number).executions_with(wanted))
             else:
                 wanted_keys = list(map(keys.pack_id, wanted.tolist()))
                 single_keys += wanted_keys

@@ -102,7 +102,7 @@ def dead_letters(
         each = zip(entries["dead_ms"][may_match].tolist(), found.ids.tolist(), found.rows(), strict=True)
         for dead_ms, execution, execution_row in each:
             matcher.cost += LOOKUP_COST
-            if matcher.matches(execution, execution_row):
+            if matcher.candidate_matches(execution, execution_row):
                 before = execution + 1 if backwards else execution - 1
                 yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
             elif matcher.cost >= STEP_COST:
@@ -181,7 +181,7 @@ class _Search:
         found = found.where(matcher.may_match(found))
         self._window = _WIDE_WINDOW if found else _WIDEST_WINDOW
         for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
-            if matcher.matches(execution, execution_row):
+            if matcher.candidate_matches(execution, execution_row):
                 self._window = _WINDOW
                 yield Step(execution, matcher.take_cost(), (execution, execution_row))
             elif matcher.cost >= STEP_COST:

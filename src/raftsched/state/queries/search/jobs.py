@@ -1,7 +1,8 @@
 """Scans the jobs that match a filter, in order of id or of next run time."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from heapq import merge
+from itertools import islice
 
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
@@ -45,13 +46,18 @@ def _children(view: View, matcher: JobMatcher, parent: int, after_id: int, newes
             yield Step(ids[-1], matcher.take_cost())
 
 
-def _matches(matcher: JobMatcher, stored: Iterable[tuple[bytes, bytes]], newest_first: bool) -> Iterator[Step[int]]:
-    for job_key, job_row in stored:
-        if matcher.matches(job_key, job_row):
-            job = keys.unpack_id(job_key)
-            yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))
-        elif matcher.cost >= STEP_COST:
-            yield Step(keys.unpack_id(job_key), matcher.take_cost())
+def _matches(matcher: JobMatcher, stored: Iterator[tuple[bytes, bytes]], newest_first: bool) -> Iterator[Step[int]]:
+    while some := list(islice(stored, STEP_COST)):
+        candidates = matcher.candidates(some)
+        for job_key, job_row in candidates:
+            if matcher.matches(job_key, job_row):
+                job = keys.unpack_id(job_key)
+                yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))
+            elif matcher.cost >= STEP_COST:
+                yield Step(keys.unpack_id(job_key), matcher.take_cost())
+        matcher.cost += len(some) - len(candidates)
+        if matcher.cost >= STEP_COST:
+            yield Step(keys.unpack_id(some[-1][0]), matcher.take_cost())
 
 
 def by_next_run(view: View, wanted: job_pb2.JobFilter, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:

@@ -111,11 +111,16 @@ class JobMatcher(_Matcher):
         self._only_recurring = wanted.recurring
         self._executions = ExecutionReader(view)
 
+    def candidates(self, jobs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Returns the (key, row) pairs that cheap checks cannot rule out. That spares most rows of a scan a call."""
+        for packed in self._packed_labels:
+            jobs = [job for job in jobs if job[1].find(packed) >= 0]
+        if self._names:
+            jobs = [job for job in jobs if self._profiles.get(job[1][rows.JOB_PROFILE], True)]
+        return jobs
+
     def matches(self, job_key: bytes, job_row: bytes) -> bool:
         self.cost += 1
-        if self._names and self._profiles.get(job_row[rows.JOB_PROFILE]) is False:
-            # A shortcut for a profile that is known not to match. It saves a call for most rows of a long scan.
-            return False
         return (
             (not self._needs_tail or self._tail_matches(job_key, job_row))
             and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
@@ -193,15 +198,19 @@ class ExecutionMatcher(_Matcher):
         return may_match
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
-        self.cost += 1
-        if self._names and self._profiles.get(execution_row[rows.EXECUTION_PROFILE]) is False:
-            return False
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
             and execution_row.startswith(self._job_keys)
-            and not (self._only_unresolved and execution_index.is_resolved(execution_row))
-            and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
+            and self.candidate_matches(execution, execution_row)
+        )
+
+    def candidate_matches(self, execution: int, execution_row: bytes) -> bool:
+        """Like `matches`, for an execution that has passed `may_match`."""
+        self.cost += 1
+        return (
+            not (self._only_unresolved and execution_index.is_resolved(execution_row))
+            and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_error or self._error_matches(execution, execution_row))
