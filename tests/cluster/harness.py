@@ -315,7 +315,9 @@ class Cluster:
     def logs(self) -> Iterator[str]:
         """Yields the end of each process's log, for the report of a failed test."""
         for process in self.processes:
-            yield f"--- {process.name} (pid {process.pid}, {'alive' if process.alive else 'dead'})\n{process.tail()}"
+            # A process that was never started has no pid.
+            state = f"pid {process.pid}" if process.alive else f"not running, exit code {process.exit_code}"
+            yield f"--- {process.name} ({state})\n{process.tail()}"
 
 
 def peer_ports(addresses: Mapping[int, str]) -> dict[int, str]:
