@@ -31,10 +31,6 @@ _FLUSH_AFTER_S = 0.002
 # While more results are about to follow (see `is_streaming`), a flush is delayed by up to this long. It is cheapest for
 # the cluster if one message acknowledges a whole block.
 _MAX_LINGER_S = 0.05
-# A Fail message costs the cluster nearly as much as a large Ack. While more results are about to follow, failures that
-# are rare among the successes therefore skip flushes for up to this long.
-_MAX_FAILURE_LINGER_S = 0.2
-_RARE_FAILURES_SHARE = 0.25
 # The buffer is flushed when it has this many results.
 _FLUSH_AT = 2_000
 # The buffer is also flushed when its results or its error texts reach this size. Messages stay small because a
@@ -197,8 +193,6 @@ class AckBuffer:
         self._error_bytes = 0
         # The buffered failures and snoozes, as (block, execution id, started_ms, ended_ms, report).
         self._failures: list[tuple[LeasedBlock, int, int, int, Report]] = []
-        # The monotonic time from which they skip no further flush.
-        self._failures_due_s = 0.0
         # Callbacks for failures that may be confirmed as dead letters, by (fencing token, execution id).
         self._watched: dict[tuple[int, int], Callable[[], None]] = {}
         # Notes (output and progress) for the next Ack and for the next Fail.
@@ -244,14 +238,12 @@ class AckBuffer:
             self._add_result(block, result)
         self.pending += 1
         if self.pending >= _FLUSH_AT or self._result_bytes >= _FLUSH_AT_BYTES:
-            self._flush_batch()
+            self.flush()
         elif self._timer is None:
             self._start_timer()
 
     def failed(self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """Buffers a failure or a snooze."""
-        if not self._failures:
-            self._failures_due_s = time.monotonic() + _MAX_FAILURE_LINGER_S
         self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
         self.pending += 1
@@ -290,7 +282,7 @@ class AckBuffer:
         if self._timer is None:
             self._start_timer()
 
-    def flush(self, *, with_failures: bool = True) -> None:
+    def flush(self) -> None:
         """Builds messages from the buffered results, and sends them as far as the window allows."""
         if self._timer is not None:
             self._timer.cancel()
@@ -299,13 +291,9 @@ class AckBuffer:
             return
         if self._dirty or self._ack_notes:
             self._send_new(self._take_completed())
-        if self._failures and with_failures:
-            self._send_new(self._take_failures())
-        self.pending, self._result_bytes = len(self._failures), 0
         if self._failures:
-            self._start_timer()
-        else:
-            self._error_bytes = 0
+            self._send_new(self._take_failures())
+        self.pending = self._result_bytes = self._error_bytes = 0
         self._on_flush()
 
     def confirm(self, route: Route, confirm: worker_pb2.Confirm) -> None:
@@ -412,13 +400,7 @@ class AckBuffer:
             self._timer = loop.call_later(_FLUSH_AFTER_S, self._flush_or_linger, until_s)
             self._on_flush()
         else:
-            self._flush_batch()
-
-    def _flush_batch(self) -> None:
-        """Flushes the successes, and the failures unless they may linger (`_MAX_FAILURE_LINGER_S`)."""
-        are_rare = len(self._failures) < self.pending * _RARE_FAILURES_SHARE
-        may_linger = are_rare and time.monotonic() < self._failures_due_s and self._is_streaming(0)
-        self.flush(with_failures=not may_linger)
+            self.flush()
 
     def _take_completed(self) -> _ResultMessage:
         message = worker_pb2.WorkerMessage()

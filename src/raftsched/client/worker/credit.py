@@ -28,7 +28,7 @@ _MIN_BULK_GRANT = 128
 _MAX_BULK_GRANT = 2_000
 # The target is split into at least this many bulk grants, so that the executions of one grant run while the others are
 # in flight.
-_MIN_GRANTS_IN_FLIGHT = 2
+_MIN_GRANTS_IN_FLIGHT = 3
 
 
 class CreditPolicy:

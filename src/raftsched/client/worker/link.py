@@ -445,8 +445,7 @@ class Link:
         streams = [stream for stream in self._streams if stream.usable]
         if free <= 0 or not streams:
             return
-        # A node grants at most 2,000 executions at once, so a remainder could come back as a small lease of its own.
-        raised = distribute(free - free % least, [stream.credit for stream in streams], least=least)
+        raised = distribute(free, [stream.credit for stream in streams], least=least)
         for stream in streams:
             if any(credit is stream.credit for credit in raised):
                 message = worker_pb2.WorkerMessage()

@@ -91,38 +91,6 @@ async def test_streaming_results_delay_the_flush_for_a_bounded_time_but_not_the_
     assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]
 
 
-@pytest.mark.parametrize(
-    ("failures", "is_streaming", "longest_s", "lingers"),
-    [(3, True, DEADLINE_S, True), (500, True, DEADLINE_S, False), (3, False, DEADLINE_S, False), (3, True, 0, False)],
-    ids=["rare", "frequent", "no more results", "overdue"],
-)
-async def test_rare_failures_skip_flushes_while_more_results_follow(
-    monkeypatch: pytest.MonkeyPatch, failures: int, is_streaming: bool, longest_s: float, lingers: bool
-) -> None:
-    monkeypatch.setattr("raftsched.client.worker.ack_buffer._MAX_FAILURE_LINGER_S", longest_s)
-    route, flushed = Stream(), asyncio.Event()
-    ack_buffer = AckBuffer(
-        choose_route=lambda _avoid: route,
-        on_resolved=lambda _block, _count: None,
-        on_flush=lambda: None if ack_buffer.pending else flushed.set(),
-        counts=ResultCounts(),
-        is_streaming=lambda _count: is_streaming,
-    )
-    block = LeasedBlock(
-        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
-    )
-    ack_buffer.add_note(worker_pb2.Note(output="last words"), precedes_failure=True)
-    for execution in range(failures):
-        ack_buffer.failed(block, execution, 1_000, 2_000, Report("no"))
-    while not route.messages:
-        ack_buffer.succeeded(block, ack_buffer.pending, 1_000, 2_000)
-    assert (len(route.messages), ack_buffer.pending) == ((1, failures) if lingers else (2, 0))
-    # No further success comes, so the failures are no longer rare.
-    await asyncio.wait_for(flushed.wait(), DEADLINE_S)
-    _, last = route.messages
-    assert (len(last.fail.failures), [note.output for note in last.fail.notes]) == (failures, ["last words"])
-
-
 async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirmed() -> None:
     route = Stream()
     ack_buffer = AckBuffer(
