@@ -33,7 +33,7 @@ CLOCK_BEHIND_WAIT_S = 0.01
 BACKLOG_WAIT_S = 0.05
 # Retries come due one by one too, and without a backlog each would cost a Lease and an Ack as well. So after a Fire of
 # retries alone, those that are due before the next multiple of this period wait for it, or for the next due job.
-RETRY_PERIOD_MS, BACKLOG_RETRY_PERIOD_MS = 100, 250
+RETRY_PERIOD_MS = 50
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 
@@ -139,17 +139,12 @@ class FireLoop:
         self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
-        elif not result.more:
-            if has_backlog := self._all_workers_have_a_backlog():
-                self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
-            if result.only_retries:
-                self._defer_retries(BACKLOG_RETRY_PERIOD_MS if has_backlog else RETRY_PERIOD_MS)
-
-    def _defer_retries(self, period_ms: int) -> None:
-        """Lets retries wait for the end of the current period, if the next row is due within it."""
-        end_ms = (self._machine.now_ms // period_ms + 1) * period_ms
-        if (due_ms := self._due_ms()) is not None and due_ms < end_ms:
-            self._retry_wait_ms = range(self._machine.now_ms, end_ms)
+        elif not result.more and self._all_workers_have_a_backlog():
+            self._backlog_wait_end_s = self._clock.monotonic() + BACKLOG_WAIT_S
+        elif not result.more and result.only_retries and (due_ms := self._due_ms()) is not None:
+            end_ms = (self._machine.now_ms // RETRY_PERIOD_MS + 1) * RETRY_PERIOD_MS
+            if due_ms < end_ms:
+                self._retry_wait_ms = range(self._machine.now_ms, end_ms)
 
     def _all_workers_have_a_backlog(self) -> bool:
         served = self._served_queues()

@@ -7,8 +7,6 @@ of operations: the size by which commands are batched into log entries. A large 
 import itertools
 from collections.abc import Iterable, Sequence
 
-import numpy as np
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, ProtocolViolation
@@ -23,7 +21,6 @@ from raftsched.model.limits import (
 )
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
-from raftsched.store import arrays
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
@@ -32,8 +29,6 @@ from raftsched.v1 import execution_pb2, worker_pb2
 # A worker leases a few thousand executions at most, so a message about more is a mistake or an attack.
 MAX_ITEMS = 10_000
 _ENCODINGS = frozenset(execution_pb2.ResultEncoding.values())
-# A worker may send any unsigned number as an id.
-_PACKED_ID = np.dtype(">u8")
 MAX_HELD_TOKENS = 100_000
 # The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
@@ -95,7 +90,7 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 raise ProtocolViolation(
                     f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
                 )
-            if arrays.any_true(arrays.ints(values) < 0):
+            if count and min(values[:]) < 0:
                 raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
         if len(completed.results) not in (0, count):
             raise ProtocolViolation(
@@ -116,9 +111,9 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
         result_bytes += size_bytes
         command.ack.blocks.add(
             token=fitting.token,
-            executions=np.asarray(fitting.execution_ids, np.uint64).astype(_PACKED_ID).tobytes(),
-            started_ms=arrays.pack(arrays.ints(fitting.started_ms)),
-            ended_ms=arrays.pack(arrays.ints(fitting.ended_ms)),
+            executions=pack_ids(fitting.execution_ids[:]),
+            started_ms=pack_ids(fitting.started_ms[:]),
+            ended_ms=pack_ids(fitting.ended_ms[:]),
             results=results,
             result_encodings=_packed_encodings(fitting.result_encodings[:]),
         )

@@ -84,7 +84,7 @@ def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
 
 @pytest.mark.parametrize(
     ("only_retries", "more", "next_ms", "wait_s"),
-    [(True, False, 11, 0.089), (False, False, 11, None), (True, True, 11, None), (True, False, 100, None)],
+    [(True, False, 11, 0.039), (False, False, 11, None), (True, True, 11, None), (True, False, 50, None)],
     ids=["retries", "jobs", "more are due", "a lone retry"],
 )
 def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float | None) -> None:
@@ -99,15 +99,14 @@ def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: in
     assert len(submitted.commands) == (1 if wait_s else 2)
 
 
-@pytest.mark.parametrize(("ready", "wait_s"), [(0, 0.04), (BACKLOG_FROM, 0.19)])
-def test_a_job_does_not_wait_with_the_retries_before_it(ready: int, wait_s: float) -> None:
-    views = Views(due_ms=1_000_000, now_ms=1_000_000, ready_by_queue={"default": ready})
+def test_a_job_does_not_wait_with_the_retries_before_it() -> None:
+    views = Views(due_ms=1_000_000, now_ms=1_000_000)
     loop, submitted, clock = make(views, "default")
     loop.step()
     submitted.resolve(Fired(count=1, more=False, only_retries=True))
-    clock.wall, clock.now_s = 1_000_060, clock.now_s + 0.06
-    assert loop.step() == pytest.approx(wait_s)
-    views.job_due_ms, views.applied_index = 1_000_070, views.applied_index + 1
+    clock.wall += 10
+    assert loop.step() == pytest.approx(0.04)
+    views.job_due_ms, views.applied_index = 1_000_020, views.applied_index + 1
     assert loop.step() == pytest.approx(0.01)
     clock.wall += 10
     loop.step()

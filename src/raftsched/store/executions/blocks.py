@@ -110,16 +110,19 @@ class Block:
         if self._results_at > len(value):
             raise StoreCorrupt(f"a block of executions has {len(value)} bytes, which contradicts its header")
 
+    def __contains__(self, execution_key: bytes) -> bool:
+        return self._find(execution_key, _HEADER.size, self._template_at) is not None
+
     @cached_property
     def ids(self) -> Ints:
         return arrays.unpack(self.value[_HEADER.size : self._template_at])
 
     def executions(self, positions: Ints) -> ExecutionBatch:
         """Returns the executions at these positions of `ids`."""
-        return self.decoded.take(positions)
+        return self._decoded.take(positions)
 
     @cached_property
-    def decoded(self) -> ExecutionBatch:
+    def _decoded(self) -> ExecutionBatch:
         value = self.value
         records = bytearray(value[self._template_at : self._varying_at]) * self.count
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
@@ -135,7 +138,7 @@ class Block:
         # A scan usually wants a contiguous part of the block, which needs neither a sort nor a copy.
         start = self.position(keys.pack_id(wanted.item(0)))
         if ids[start : start + len(wanted)].tobytes() == wanted.tobytes():
-            return self.decoded.part(start, start + len(wanted))
+            return self._decoded.part(start, start + len(wanted))
         order = ids.argsort(kind="stable")
         found = order.take(ids[order].searchsorted(wanted), mode="clip")
         if not arrays.all_true(ids[found] == wanted):

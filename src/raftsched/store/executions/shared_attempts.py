@@ -9,7 +9,7 @@ ids. A row's key does not change when its first execution is removed. Rows of le
 segments (store/earlier/columns.py) in place of the block.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby
 
@@ -26,6 +26,8 @@ from raftsched.store.writer import Writer
 META_COUNT = b"shared_attempts"
 _AS_BLOCK = b"\x01"
 _PAIR_BYTES = 2 * keys.ID_BYTES
+# A list reads the attempts of adjacent executions one by one, and so meets the same few rows many times.
+_cached_block = lru_cache(maxsize=16)(blocks.Block)
 _cached_common = lru_cache(maxsize=16)(AttemptRow.unpack)
 
 
@@ -117,19 +119,12 @@ def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, bytes]]:
 
 def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
     if key[_PAIR_BYTES:] == _AS_BLOCK:
-        # A block that lacks even the id's bytes need not be decoded.
-        return _rows_by_id(packed).get(execution) if keys.pack_id(execution) in packed else None
+        block, execution_key = _cached_block(packed), keys.pack_id(execution)
+        return block.row(execution_key) if execution_key in block else None
     for one in columns.unpack(execution >> CHUNK_BITS, packed):
         if one.first <= execution < one.end:
             return one.part(execution, execution + 1).rows()[0]
     return None
-
-
-# A list reads the attempts of adjacent executions one by one, and so meets the same few blocks many times.
-@lru_cache(maxsize=64)
-def _rows_by_id(block: bytes) -> Mapping[int, bytes]:
-    batch = blocks.Block(block).decoded
-    return dict(zip(batch.ids.tolist(), batch.rows(), strict=True))
 
 
 def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[bytes, int]:
