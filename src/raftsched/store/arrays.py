@@ -27,6 +27,8 @@ STORED_INT = np.dtype(">i8")
 _KEY = np.dtype("V8")
 # Up to this many values, Python counts faster than NumPy.
 _FEW_VALUES = 64
+# Up to this many records, comparing them as strings is the fastest way to sort them.
+FEW_RECORDS = 256
 
 
 def ints(values: Sequence[int] | NDArray[Any]) -> Ints:
@@ -59,6 +61,17 @@ def all_true(mask: Mask) -> bool:
 
 def any_true(mask: Mask) -> bool:
     return b"\1" in mask.tobytes()
+
+
+def sorted_order(records: Records) -> Ints:
+    """Returns the positions that sort records by their bytes. Equal records keep their order."""
+    packed = records.tobytes()
+    if len(records) <= FEW_RECORDS:
+        return np.frombuffer(packed, f"S{records.itemsize}").argsort(kind="stable")
+    # A radix sort by only those bytes in which the records differ.
+    planes = np.frombuffer(packed, np.uint8).reshape(len(records), -1).T.copy()
+    varying = planes[(planes != planes[:, :1]).any(axis=1)]
+    return np.lexsort(varying[::-1]) if len(varying) else id_range(0, len(records))
 
 
 def run_starts(values: Ints) -> Ints:

@@ -36,9 +36,11 @@ ENTRY_BYTES = ENTRY.itemsize
 Entries = bytes | bytearray
 SHORT_BYTES = 64 * ENTRY_BYTES
 
-# Three prefixes of a READY record (store/queues/ready_blocks.py): `all` of it, for sorting; the part that is equal
-# within a `lane`; and the part that is equal within a `kind` of one priority.
-_PREFIXES = np.dtype({"names": ["all", "lane", "kind"], "formats": ["S37", "S29", "S21"], "offsets": [0, 0, 0]})
+# Two prefixes of a READY record (store/queues/ready_blocks.py): the part that is equal within a `lane`, and the part
+# that is equal within a `kind` of one priority.
+_PREFIXES = np.dtype(
+    {"names": ["lane", "kind"], "formats": ["S29", "S21"], "offsets": [0, 0], "itemsize": READY.itemsize}
+)
 # A READY record as (queue, rank, kind, concurrency key, tenant, execution).
 _RECORD = struct.Struct(">IB16sII8s")
 _FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_rate", "concurrency_key")
@@ -86,7 +88,7 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
         return
     entries = np.empty(len(records), ENTRY)
     entries["execution"], entries["block"] = records["execution"], blocks
-    order = records.view(_PREFIXES)["all"].argsort(kind="stable")
+    order = arrays.sorted_order(records)
     records, packed = records.take(order), entries.take(order).tobytes()
     starts = arrays.run_starts(records.view(_PREFIXES)["lane"])
     firsts, offsets = records.take(starts), [*(starts * ENTRY_BYTES).tolist(), len(packed)]

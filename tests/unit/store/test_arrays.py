@@ -1,0 +1,22 @@
+"""Sorting records by their bytes."""
+
+import random
+
+import numpy as np
+import pytest
+
+from raftsched.store import arrays
+
+RECORD = np.dtype([("first", ">u2"), ("second", "u1"), ("third", ">u4")])
+
+
+@pytest.mark.parametrize("count", [0, 1, 2, arrays.FEW_RECORDS, arrays.FEW_RECORDS + 1, 3_000])
+@pytest.mark.parametrize("alphabet", [b"\0", b"\0\0\0\0\1", b"\0\x7f\x80\xff", bytes(range(256))], ids=len)
+@pytest.mark.parametrize("constant", [0, 3])
+def test_records_sort_by_their_bytes_and_equal_ones_keep_their_order(
+    count: int, alphabet: bytes, constant: int
+) -> None:
+    rng = random.Random(count)
+    packed = [b"x" * constant + bytes(rng.choices(alphabet, k=RECORD.itemsize - constant)) for _ in range(count)]
+    order = arrays.sorted_order(np.frombuffer(b"".join(packed), RECORD))
+    assert order.tolist() == sorted(range(count), key=packed.__getitem__)
