@@ -1,9 +1,9 @@
-"""Checks that replicas agree to the byte under the lowest and the highest supported NumPy.
+"""Checks that replicas agree to the byte under the lowest and the highest supported NumPy and xxhash.
 
     python -m tests.released.numpy_versions [--seeds 5]
 
-Each version replays the golden logs, and logs of the highest level that the simulator generates. Its digests and
-content hashes must equal the recorded ones, or for a generated log those of this environment.
+Each pair of versions replays the golden logs, and logs of the highest level that the simulator generates. Its digests
+and content hashes must equal the recorded ones, or for a generated log those of this environment.
 """
 
 import argparse
@@ -26,6 +26,10 @@ from raftsched.state.machine import Machine
 from tests.released.golden import Log, replayed
 from tests.released.releases import RELEASES, ROOT, output_of
 from tests.sim.simulation import MEMORY, Settings, Simulation, quiet_logs
+
+# The libraries whose results enter stored rows or the digest.
+LIBRARIES = ("numpy", "xxhash")
+_PRINT_VERSIONS = "import numpy, xxhash; print(f'NumPy {numpy.__version__} with xxhash {xxhash.VERSION}')"
 
 
 def simulated_log(seed: int) -> Log:
@@ -65,24 +69,24 @@ def midnight_log() -> Log:
 
 
 def differences(seeds: int) -> Iterator[str]:
-    """Yields a line for each log and version of NumPy with other results."""
+    """Yields a line for each log and pair of versions with other results."""
     logs = [*map(simulated_log, range(1, seeds + 1)), midnight_log()]
     logs += [log for release in RELEASES for log in release.golden_logs()]
     dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    (numpy,) = (one for one in dependencies if Requirement(one).name == "numpy")
+    wanted = [one for one in dependencies if Requirement(one).name in LIBRARIES]
     for resolution in ("lowest", "highest"):
         with tempfile.TemporaryDirectory() as target:
             options = (f"--python={sys.executable}", f"--target={target}", f"--resolution={resolution}")
-            output_of(sys.executable, "-m", "uv", "pip", "install", "--only-binary=numpy", *options, numpy)
+            output_of(sys.executable, "-m", "uv", "pip", "install", "--only-binary=:all:", *options, *wanted)
             python = ("env", f"PYTHONPATH={target}", sys.executable)
-            version = output_of(*python, "-c", "import numpy; print(numpy.__version__)").strip()
+            versions = output_of(*python, "-c", _PRINT_VERSIONS).strip()
             lines = output_of(*python, "-m", "tests.released.golden", given="".join(map(Log.line, logs))).splitlines()
-        print(f"NumPy {version} has replayed {len(lines)} logs", flush=True)
+        print(f"{versions} has replayed {len(lines)} logs", flush=True)
         for log, found in zip(logs, map(Log.of_line, lines), strict=True):
             if other := set(log.digests) - set(found.digests):
-                yield f"NumPy {version}, {log.name}: another digest at entry {min(other)[0]}"
+                yield f"{versions}, {log.name}: another digest at entry {min(other)[0]}"
             elif found.content != log.content:
-                yield f"NumPy {version}, {log.name}: other rows or counters at the end"
+                yield f"{versions}, {log.name}: other rows or counters at the end"
 
 
 if __name__ == "__main__":

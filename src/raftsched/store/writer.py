@@ -9,16 +9,31 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice, repeat
-from typing import cast
+from typing import Protocol, Self, cast
 
 import lmdb
+import xxhash
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
+from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, level_of
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
 _FEWEST_STEPS = 4
+
+
+class _Hash(Protocol):
+    def update(self, data: bytes, /) -> None: ...
+
+    def digest(self) -> bytes: ...
+
+    def copy(self) -> Self: ...
+
+
+def _new_hash(level: int) -> _Hash:
+    """The digest guards against faults, not against attacks, so level 4 uses a hash that is many times as fast."""
+    return xxhash.xxh3_128() if level >= levels.LEVEL_4 else hashlib.sha256()
 
 
 class Writer:
@@ -34,20 +49,20 @@ class Writer:
         self.shared = store.shared
         self._tags = store.tags
         # The running hash of the writes since the last `take_digest`.
-        self._hash = hashlib.sha256()
+        self._hash = _new_hash(level_of(self))
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
         # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
 
-    def take_digest(self, *salt: bytes) -> bytes:
+    def take_digest(self, level: int, *salt: bytes) -> bytes:
         """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash.
 
-        It is truncated SHA-256, which is the fastest good hash on processors that have instructions for it.
+        `level` is the store's level after these writes, and selects the hash function for the following ones.
         """
         for part in salt:
             self._hash.update(part)
         digest = self._hash.digest()[:DIGEST_BYTES]
-        self._hash = hashlib.sha256()
+        self._hash = _new_hash(level)
         return digest
 
     def allow_preemption(self) -> None:

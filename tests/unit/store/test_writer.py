@@ -3,6 +3,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
@@ -90,23 +91,33 @@ CALLS: list[Callable[[Writer], object]] = [
 ]
 
 
-def test_different_changes_have_different_digests(writer: Writer) -> None:
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+def test_different_changes_have_different_digests(writer: Writer, level: int) -> None:
     digests = set()
     for call in CALLS:
         writer.put_many(writer.tables.jobs, KEYS, VALUES)
-        writer.take_digest()
+        writer.take_digest(level)
         call(writer)
-        digests.add(writer.take_digest())
+        digests.add(writer.take_digest(level))
     assert len(digests) == len(CALLS)
 
 
-def test_reading_and_deleting_nothing_leave_the_digest(writer: Writer) -> None:
-    writer.take_digest()
-    nothing = writer.take_digest()
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: Writer, level: int) -> None:
+    writer.take_digest(level)
+    nothing = writer.take_digest(level)
     writer.get_many(writer.tables.jobs, KEYS)
     writer.delete(writer.tables.jobs, b"none")
-    assert writer.take_digest() == nothing
-    assert writer.take_digest(b"salt") != nothing
+    with writer.uncounted():
+        writer.put(writer.tables.jobs, b"k", b"v")
+    assert writer.take_digest(level) == nothing
+    assert writer.take_digest(level, b"salt") != nothing
+
+
+def test_level_4_hashes_with_xxh3_from_the_next_digest_on(writer: Writer) -> None:
+    # The published hashes of the empty input: the first half of SHA-256, and XXH3 with 128 bits.
+    assert writer.take_digest(levels.LEVEL_4).hex() == "e3b0c44298fc1c149afbf4c8996fb924"
+    assert writer.take_digest(levels.LEVEL_4).hex() == "99aa06d3014798d86001c324468d497f"
 
 
 def test_written_rows_are_counted(writer: Writer) -> None:
