@@ -178,7 +178,7 @@ class Machine:
         writer = context.writer
         state = context.state
         state.applied_index, state.applied_term, state.now_ms = index, term, context.now_ms
-        state.digest = writer.take_digest(context.level, state.digest, _POSITION.pack(index, context.now_ms))
+        state.digest = writer.take_digest(state.digest, _POSITION.pack(index, context.now_ms))
         self.applied_index, self.applied_term, self.now_ms, self.digest = index, term, state.now_ms, state.digest
         self.dirty_ops += writer.written_rows
         writer.written_rows = 0

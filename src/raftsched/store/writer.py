@@ -31,11 +31,6 @@ class _Hash(Protocol):
     def copy(self) -> Self: ...
 
 
-def _new_hash(level: int) -> _Hash:
-    """The digest guards against faults, not against attacks, so level 4 uses a hash that is many times as fast."""
-    return xxhash.xxh3_128() if level >= levels.LEVEL_4 else hashlib.sha256()
-
-
 class Writer:
     """Reads and writes the store, on the writing thread only. It is valid until the store is closed or replaced.
 
@@ -49,21 +44,22 @@ class Writer:
         self.shared = store.shared
         self._tags = store.tags
         # The running hash of the writes since the last `take_digest`.
-        self._hash = _new_hash(level_of(self))
+        self._hash = self._new_hash()
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
         # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
 
-    def take_digest(self, level: int, *salt: bytes) -> bytes:
-        """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash.
-
-        `level` is the store's level after these writes, and selects the hash function for the following ones.
-        """
+    def take_digest(self, *salt: bytes) -> bytes:
+        """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash."""
         for part in salt:
             self._hash.update(part)
         digest = self._hash.digest()[:DIGEST_BYTES]
-        self._hash = _new_hash(level)
+        self._hash = self._new_hash()
         return digest
+
+    def _new_hash(self) -> _Hash:
+        """Picks the function by the store's level. An entry that raises the level is thus hashed with the old one."""
+        return xxhash.xxh3_128() if level_of(self) >= levels.LEVEL_4 else hashlib.sha256()
 
     def allow_preemption(self) -> None:
         """Call it in a long loop that does not access the store; see `Store.preempt`."""

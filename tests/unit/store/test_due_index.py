@@ -162,3 +162,16 @@ def test_many_jobs_share_a_row_and_one_is_removed_by_few_writes(
     assert index.remove(keys.due(jobs.item(30_000), due_ms.item(30_000)))
     index.flush()
     assert writer.written_rows <= 3
+
+
+@pytest.mark.parametrize(("chunks", "waits_for_the_job"), [(2, True), (20, False)])
+def test_the_search_for_a_job_behind_retries_gives_up_at_an_earlier_time(
+    writer: Writer, chunks: int, waits_for_the_job: bool
+) -> None:
+    index, count = DueIndex(writer), chunks * CHUNK_SPANS
+    retries_ms, job_ms = arrays.id_range(NOW_MS, count), NOW_MS + count
+    index.put_retries(arrays.ints([1] * count), arrays.id_range(1, count), retries_ms)
+    index.put(keys.due(2, job_ms), rows.DUE_FIRST)
+    index.flush()
+    found_ms = reading.only_retries_before_ms(writer, SHARDS, keys.MAX_MS)
+    assert found_ms == job_ms if waits_for_the_job else NOW_MS < found_ms < job_ms

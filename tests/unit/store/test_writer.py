@@ -5,7 +5,10 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
+from raftsched.store import keys
 from raftsched.store.environment import Store
+from raftsched.store.formats import format_of_level
+from raftsched.store.meta.meta_keys import META_FORMAT
 from raftsched.store.writer import Writer
 
 KEYS = [bytes((number,)) for number in range(10, 30)]
@@ -91,33 +94,43 @@ CALLS: list[Callable[[Writer], object]] = [
 ]
 
 
+def set_level(writer: Writer, level: int) -> None:
+    writer.put(writer.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(level)))
+
+
 @pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
 def test_different_changes_have_different_digests(writer: Writer, level: int) -> None:
+    set_level(writer, level)
     digests = set()
     for call in CALLS:
         writer.put_many(writer.tables.jobs, KEYS, VALUES)
-        writer.take_digest(level)
+        writer.take_digest()
         call(writer)
-        digests.add(writer.take_digest(level))
+        digests.add(writer.take_digest())
     assert len(digests) == len(CALLS)
 
 
 @pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
 def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: Writer, level: int) -> None:
-    writer.take_digest(level)
-    nothing = writer.take_digest(level)
+    set_level(writer, level)
+    writer.take_digest()
+    nothing = writer.take_digest()
     writer.get_many(writer.tables.jobs, KEYS)
     writer.delete(writer.tables.jobs, b"none")
     with writer.uncounted():
         writer.put(writer.tables.jobs, b"k", b"v")
-    assert writer.take_digest(level) == nothing
-    assert writer.take_digest(level, b"salt") != nothing
+    assert writer.take_digest() == nothing
+    assert writer.take_digest(b"salt") != nothing
 
 
-def test_level_4_hashes_with_xxh3_from_the_next_digest_on(writer: Writer) -> None:
+def test_the_hash_function_changes_after_the_rise_to_level_4_with_or_without_a_restart(
+    store: Store, writer: Writer
+) -> None:
+    with writer.uncounted():
+        set_level(writer, levels.LEVEL_4)
     # The published hashes of the empty input: the first half of SHA-256, and XXH3 with 128 bits.
-    assert writer.take_digest(levels.LEVEL_4).hex() == "e3b0c44298fc1c149afbf4c8996fb924"
-    assert writer.take_digest(levels.LEVEL_4).hex() == "99aa06d3014798d86001c324468d497f"
+    assert writer.take_digest().hex() == "e3b0c44298fc1c149afbf4c8996fb924"
+    assert writer.take_digest().hex() == Writer(store).take_digest().hex() == "99aa06d3014798d86001c324468d497f"
 
 
 def test_written_rows_are_counted(writer: Writer) -> None:
