@@ -46,6 +46,8 @@ type session struct {
 	lastHeartbeat                 heartbeat
 	renewed                       uint64
 	draining, closed              bool
+	// hasAbandoned is set once the session could not be renewed in time, and leases were dropped without an outcome.
+	hasAbandoned bool
 	// drainBegun is closed when draining is set.
 	drainBegun chan struct{}
 	// fatal is the error that ends Run.
@@ -111,7 +113,8 @@ func (s *session) drain() {
 		s.closed = true
 		s.logUnconfirmed()
 		if stream := s.nextStream(&s.reportCursor); stream != nil {
-			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: &pb.Goodbye{}}})
+			goodbye := &pb.Goodbye{AllReported: s.allConfirmed() && !s.hasAbandoned}
+			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: goodbye}})
 		}
 		for _, stream := range s.streams {
 			stream.closeSend()
@@ -162,6 +165,7 @@ func (s *session) valid() bool { return uptime()+2*tickInterval < s.validUntil }
 
 func (s *session) checkExpiry() {
 	if !s.valid() && s.dropLeases(ErrLeaseLost) {
+		s.hasAbandoned = true
 		s.Logger.Warn("no node has renewed the session in time, so the handlers were stopped")
 	}
 }
@@ -240,7 +244,7 @@ func (s *session) lose(reason string) {
 	for _, stream := range s.streams {
 		stream.drop()
 	}
-	s.id, s.cluster, s.validUntil, s.streams, s.unsent = 0, "", 0, nil, nil
+	s.id, s.cluster, s.validUntil, s.streams, s.unsent, s.hasAbandoned = 0, "", 0, nil, nil, false
 	clear(s.byID)
 	clear(s.batches)
 	clear(s.declined)

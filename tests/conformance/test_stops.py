@@ -40,7 +40,24 @@ async def test_a_stopping_worker_finishes_reports_and_says_goodbye(start_cluster
         assert await cluster.program.exit_code() == 0
         await cluster.succeed_once(busy)
         assert sorted(cluster.released) == [entry.id for entry in waiting]
-        assert len(node.messages("goodbye")) == 1
+        assert [goodbye.all_reported for goodbye in node.messages("goodbye")] == [True]
+
+
+@rule("W32")
+async def test_a_worker_that_has_abandoned_a_handler_does_not_claim_to_have_reported_all(
+    start_cluster: StartCluster,
+) -> None:
+    async with start_cluster(ttl_ms=3_000) as cluster:
+        [node] = cluster.nodes
+        [entry] = await cluster.hold()
+        cluster.renewing = False
+        await cluster.stopped(entry, "LEASE_LOST")
+        cluster.gate.touch()
+        cluster.renewing = True
+        await cluster.until(lambda: entry.state == "SUCCEEDED" and cluster.connections)
+        cluster.program.process.terminate()
+        assert await cluster.program.exit_code() == 0
+        assert [goodbye.all_reported for goodbye in node.messages("goodbye")] == [False]
 
 
 @rule("W33")

@@ -2222,8 +2222,13 @@ func (x *Release) GetLeases() []*LeasedExecutions {
 	return nil
 }
 
+// Ends the session. The executions that it still has leased lose their leases.
 type Goodbye struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// True if the cluster has confirmed an outcome for every execution that the worker has begun in this session, except
+	// those whose leases the cluster has ended. The remaining executions are then released instead, such as those of a
+	// LeaseBatch that is still on its way. Ignored below cluster level 4. Since 0.4.0.
+	AllReported   bool `protobuf:"varint,1,opt,name=all_reported,json=allReported,proto3" json:"all_reported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2256,6 +2261,13 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
 	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Goodbye) GetAllReported() bool {
+	if x != nil {
+		return x.AllReported
+	}
+	return false
 }
 
 type Drain struct {
@@ -2504,8 +2516,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bquestion\x18\x01 \x01(\x04R\bquestion\x12\x14\n" +
 	"\x05begun\x18\x02 \x01(\bR\x05begun\"A\n" +
 	"\aRelease\x126\n" +
-	"\x06leases\x18\x01 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\x06leases\"\t\n" +
-	"\aGoodbye\"\a\n" +
+	"\x06leases\x18\x01 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\x06leases\",\n" +
+	"\aGoodbye\x12!\n" +
+	"\fall_reported\x18\x01 \x01(\bR\vallReported\"\a\n" +
 	"\x05Drain\"%\n" +
 	"\vSessionLost\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason*\xc7\x01\n" +

@@ -317,7 +317,7 @@ class WorkerStream:
         elif kind == "receipt":
             self._core.post(lambda: self._on_receipt(message.receipt.token))
         elif kind == "goodbye":
-            close = command_pb2.CloseSession(session=self.session)
+            close = command_pb2.CloseSession(session=self.session, all_reported=message.goodbye.all_reported)
             self._submit(command_pb2.Command(close_session=close), 1, lambda _result: self.end())
         elif kind == "hello":
             raise ProtocolViolation("hello may be sent once, as the first message", field="hello")

@@ -371,8 +371,10 @@ class Release(_message.Message):
     def __init__(self, leases: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
 
 class Goodbye(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("all_reported",)
+    ALL_REPORTED_FIELD_NUMBER: _ClassVar[int]
+    all_reported: bool
+    def __init__(self, all_reported: bool = ...) -> None: ...
 
 class Drain(_message.Message):
     __slots__ = ()

@@ -79,4 +79,6 @@ COMMENTS = {
     'raftsched.v1.CancelReason.CANCEL_REASON_LEASE_LOST': 'The execution may have been leased to another worker. Stop the handler and report nothing.',
     'raftsched.v1.CancelReason.CANCEL_REASON_REPLACED': "The job's next occurrence replaces this execution. Stop the handler and report nothing.",
     'raftsched.v1.CancelAnswer.begun': 'If false, the worker has dropped the execution and will not begin it under this token, even if its batch arrives later. If the cancel then fails, the node releases the lease after 5 s. Nodes of 0.1.0 wait for a Release instead.',
+    'raftsched.v1.Goodbye': 'Ends the session. The executions that it still has leased lose their leases.',
+    'raftsched.v1.Goodbye.all_reported': 'True if the cluster has confirmed an outcome for every execution that the worker has begun in this session, except those whose leases the cluster has ended. The remaining executions are then released instead, such as those of a LeaseBatch that is still on its way. Ignored below cluster level 4. Since 0.4.0.',
 }

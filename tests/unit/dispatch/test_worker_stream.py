@@ -271,9 +271,11 @@ async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
     assert setup.core.submitted.waiting == []
 
 
-async def test_goodbye_closes_the_session_and_then_the_stream(setup: Setup) -> None:
-    await setup.stream.handle(WorkerMessage(goodbye=worker_pb2.Goodbye()))
-    assert setup.core.submitted.commands[0].close_session.session == 7
+@pytest.mark.parametrize("all_reported", [False, True])
+async def test_goodbye_closes_the_session_and_then_the_stream(setup: Setup, all_reported: bool) -> None:
+    await setup.stream.handle(WorkerMessage(goodbye=worker_pb2.Goodbye(all_reported=all_reported)))
+    close = setup.core.submitted.commands[0].close_session
+    assert (close.session, close.all_reported) == (7, all_reported)
     assert setup.resolve(Done()) == [None]
 
 

@@ -74,7 +74,7 @@ def by_workers(node: Node, chance: random.Random) -> Iterator[Any]:
     for session in node.machine.sessions:
         yield commands.Lease(session=session, queues=[QUEUE], limit=chance.randint(1, 30))
         if chance.random() < 0.2:
-            yield commands.CloseSession(session=session)
+            yield commands.CloseSession(session=session, all_reported=session % 2 == 0)
     for key, value in node.table("leases"):
         (_, token), leased = keys.unpack_pair(key), id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions)
         report, permanent = worker_pb2.Fail(), chance.random() < 0.5

@@ -78,6 +78,8 @@ export class Leases {
   readonly #batches = new Set<HeldBatch>();
   /** The leases that were cancelled before their handlers started, as "token/id", each with the time of the cancel. */
   readonly #declined = new Map<string, number>();
+  /** Whether `drop` has stopped a handler in this session, whose execution therefore gets no outcome. */
+  #hasAbandoned = false;
 
   constructor(
     private readonly concurrency: number,
@@ -96,6 +98,11 @@ export class Leases {
   /** Whether a running handler still has its lease. */
   get awaitsOutcomes(): boolean {
     return [...this.running.values()].some(({ ended }) => !ended);
+  }
+
+  /** The value of `Goodbye.all_reported`; see worker.proto. */
+  get allReported(): boolean {
+    return !this.#hasAbandoned && !this.#byId.size;
   }
 
   /** Whether any lease has waited for too long. Call `collect` first. */
@@ -192,6 +199,7 @@ export class Leases {
   drop(): boolean {
     this.releaseWaiting();
     const hadBegun = this.awaitsOutcomes;
+    this.#hasAbandoned ||= hadBegun;
     for (const lease of this.running.values()) this.#abandon(lease, "LEASE_LOST");
     return hadBegun;
   }
@@ -199,6 +207,7 @@ export class Leases {
   /** Stops all handlers and forgets all leases, after the session's end. Returns the number of dropped outcomes. */
   clear(): number {
     this.drop();
+    this.#hasAbandoned = false;
     const unconfirmed = this.#byId.size;
     for (const collection of [this.#byId, this.#batches, this.#declined, this.ackBuffer]) collection.clear();
     return unconfirmed;

@@ -131,7 +131,8 @@ export class Session {
     this.#leases.releaseStopped();
     await until(this.#welcome?.sessionTtlMs ?? 0, () => this.#leases.ackBuffer.empty);
     this.#closed.abort();
-    this.#streams.find(({ usable }) => usable)?.send({ case: "goodbye", value: {} });
+    const { allReported } = this.#leases;
+    this.#streams.find(({ usable }) => usable)?.send({ case: "goodbye", value: { allReported } });
     for (const stream of this.#streams) stream.closeSend();
     await until(SHUTDOWN_STEP_TIMEOUT_MS, () => !this.#streams.length);
     for (const stream of this.#open) stream.drop();

@@ -552,7 +552,7 @@ class Link:
         for other in self._streams:
             if other is not stream:
                 self._stream_tasks[other].cancel()
-        stream.send(worker_pb2.WorkerMessage(goodbye=worker_pb2.Goodbye()))
+        stream.send(worker_pb2.WorkerMessage(goodbye=worker_pb2.Goodbye(all_reported=session.all_reported)))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_GOODBYE_TIMEOUT_S):
                 await stream.wait_ended()

@@ -92,6 +92,8 @@ class Session:
         self.renewed_s = opened_s
         # Whether the handlers were stopped because the session may have expired.
         self.lapsed = False
+        # Whether a lapse has ever stopped a handler. Its execution has begun, and no outcome is reported for it.
+        self._has_abandoned = False
         self._handlers = handlers
         self._pool = pool
         self._choose_route = choose_route
@@ -128,6 +130,11 @@ class Session:
     def at_risk_from_s(self) -> float:
         """The time after which unresponsive streams are reconnected, in order to save the session."""
         return self.renewed_s + self._ttl_s * _AT_RISK_FRACTION
+
+    @property
+    def all_reported(self) -> bool:
+        """The value of `Goodbye.all_reported`; see worker.proto."""
+        return not self._has_abandoned and not self._leases.tokens()
 
     def heartbeat_due_s(self) -> float:
         """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged."""
@@ -332,7 +339,9 @@ class Session:
             del self._cancelled_early[next(iter(self._cancelled_early))]
 
     def _stop_everything(self) -> None:
-        for block, indexes in (*self._pool.drop_unstarted(), *self._pool.stop_all(StopReason.LEASE_LOST)):
+        unstarted, stopped = self._pool.drop_unstarted(), self._pool.stop_all(StopReason.LEASE_LOST)
+        self._has_abandoned |= bool(stopped)
+        for block, indexes in (*unstarted, *stopped):
             self._leases.resolve(block, len(indexes))
 
 

@@ -730,10 +730,12 @@ class RestrictSession(_message.Message):
     def __init__(self, session: _Optional[int] = ..., namespace: _Optional[str] = ...) -> None: ...
 
 class CloseSession(_message.Message):
-    __slots__ = ("session",)
+    __slots__ = ("session", "all_reported")
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    ALL_REPORTED_FIELD_NUMBER: _ClassVar[int]
     session: int
-    def __init__(self, session: _Optional[int] = ...) -> None: ...
+    all_reported: bool
+    def __init__(self, session: _Optional[int] = ..., all_reported: bool = ...) -> None: ...
 
 class Renew(_message.Message):
     __slots__ = ("sessions", "grant_timeout_ms")

@@ -6,20 +6,27 @@ session is open. When a session ends, its executions become ready for other work
 
 from dataclasses import replace
 
+import numpy as np
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.commands import acknowledge
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
+from raftsched.state.rules.executions.transitions import RELEASE, is_in
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.store.records.expiry_rows import Check, Timing
 from raftsched.v1 import worker_pb2
+
+# The fixed cost of releasing a lease block, expressed in executions.
+_BLOCK_COST = 100
 
 
 def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) -> SessionOpened:
@@ -100,8 +107,23 @@ def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession
     If it has very many leases, the leader's timer command, Tick, ends the rest later.
     """
     if command.session in context.sessions:
+        if command.all_reported and context.level >= levels.LEVEL_4:
+            _release_unstarted(context, command.session)
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
+
+
+def _release_unstarted(context: ApplyContext, session: int) -> None:
+    """Releases the session's LEASED executions, up to about as many as one Release command may name."""
+    left = acknowledge.MAX_EXECUTIONS
+    for key in lease_blocks.of_session(context, session):
+        if left <= 0:
+            return
+        if (block := lease_blocks.find(context, key)) is not None:
+            leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
+            if unstarted := leased.where(is_in(leased, RELEASE)):
+                acknowledge.release(context, unstarted)
+            left -= max(len(leased), _BLOCK_COST)
 
 
 def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:

@@ -1,10 +1,13 @@
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import MAX_LOST_LEASES
+from raftsched.state.commands import acknowledge
 from raftsched.state.results import Done, LeaseEnded, Renewed
 from raftsched.store import id_columns, rows
 from raftsched.v1 import worker_pb2
@@ -81,6 +84,37 @@ def test_closing_ends_a_session_at_once_and_only_once(node: Node) -> None:
     assert node.do(command_pb2.CloseSession(session=session)) == Done()
     assert node.effects.sessions_ended == []
     assert node.dump() == before
+
+
+@pytest.mark.parametrize(
+    ("level", "all_reported", "lost"),
+    [(levels.LEVEL_4, True, [0, 1, 0, 0]), (levels.LEVEL_4, False, [1, 1, 1, 1]), (levels.LEVEL_3, True, [1, 1, 1, 1])],
+)
+def test_a_worker_that_has_reported_all_it_began_loses_no_lease_that_was_on_its_way(
+    tmp_path: Path, level: int, all_reported: bool, lost: list[int]
+) -> None:
+    node = Node(tmp_path, level=level)
+    with closing(node.machine):
+        session = node.open_session()
+        node.start(node.run(session, 3).token, [2])
+        node.run(session)
+        node.do(command_pb2.CloseSession(session=session, all_reported=all_reported))
+        assert [node.execution(number).lost_leases for number in range(1, 5)] == lost
+        assert (len(node.table("attempts")), node.table("leases"), dict(node.machine.sessions)) == (sum(lost), [], {})
+        assert list(node.lease(node.open_session()).attempts) == [1] * 4
+        node.check()
+
+
+def test_closing_releases_a_bounded_number_of_executions_and_the_others_lose_their_leases(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(acknowledge, "MAX_EXECUTIONS", 2)
+    session = node.open_session()
+    for _ in range(2):
+        node.run(session, 2)
+    node.do(command_pb2.CloseSession(session=session, all_reported=True))
+    assert [node.execution(number).lost_leases for number in range(1, 5)] == [0, 0, 1, 1]
+    assert node.machine.ready_by_queue == {"default": 4}
 
 
 def test_no_session_ends_before_a_new_leaders_grace_is_over(node: Node) -> None:

@@ -153,10 +153,10 @@ class AnyOrder(RuleBasedStateMachine):
         self.node.renew(session, *tokens)
 
     @precondition(lambda self: self.node.machine.sessions)
-    @rule(data=st.data())
-    def close(self, data: st.DataObject) -> None:
+    @rule(data=st.data(), all_reported=st.booleans())
+    def close(self, data: st.DataObject, all_reported: bool) -> None:
         session = data.draw(st.sampled_from(sorted(self.node.machine.sessions)))
-        self.node.do(command_pb2.CloseSession(session=session))
+        self.node.do(command_pb2.CloseSession(session=session, all_reported=all_reported))
 
     # --- background loops and time ---
 
