@@ -1,5 +1,6 @@
 """An orderly stop of a worker loses no outcome and no progress, and counts as no failure."""
 
+import asyncio
 import json
 
 import pytest
@@ -40,6 +41,23 @@ async def test_a_stopping_worker_finishes_reports_and_says_goodbye(start_cluster
         assert await cluster.program.exit_code() == 0
         await cluster.succeed_once(busy)
         assert sorted(cluster.released) == [entry.id for entry in waiting]
+        assert [goodbye.all_reported for goodbye in node.messages("goodbye")] == [True]
+
+
+@rule("W32")
+async def test_leases_that_arrive_until_the_goodbye_do_not_count_as_unreported(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        [node] = cluster.nodes
+        await cluster.hold()
+        cluster.lease_only_at(None)
+        cluster.program.process.terminate()
+        await cluster.until(lambda: any(beat.draining for beat in node.messages("heartbeat")))
+        cluster.gate.touch()
+        async with asyncio.timeout(DEADLINE_S):
+            while not node.messages("goodbye"):
+                for connection in cluster.connections:
+                    cluster.lease_to(connection, cluster.offer("echo"))
+                await asyncio.sleep(0.001)
         assert [goodbye.all_reported for goodbye in node.messages("goodbye")] == [True]
 
 

@@ -131,6 +131,8 @@ export class Session {
     this.#leases.releaseStopped();
     await until(this.#welcome?.sessionTtlMs ?? 0, () => this.#leases.ackBuffer.empty);
     this.#closed.abort();
+    // A batch may have arrived since the last flush, and would count as unreported.
+    this.#leases.releaseWaiting();
     const { allReported } = this.#leases;
     this.#streams.find(({ usable }) => usable)?.send({ case: "goodbye", value: { allReported } });
     for (const stream of this.#streams) stream.closeSend();
