@@ -16,7 +16,8 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, Rejected, Result
 from raftsched.store.id_columns import unpack_ids
 
-# A report waits at most this long, because the one in flight may have been lost in a change of leader.
+# A report waits at most this long, because the one in flight may have been lost in a change of leader. Together
+# with a worker's own batching, it must stay below REPORT_GRACE_MS (state/commands/deadlines.py).
 LONGEST_WAIT_S = 0.25
 MAX_MERGED_BYTES = 1 << 20
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.results import Fired, Leased
 from raftsched.state.rules import row_budget
 from raftsched.state.rules.dependencies import upstreams
@@ -108,7 +109,7 @@ def test_many_undelivered_leases_are_revoked_over_several_heartbeats(node: Node)
 
 def test_very_many_run_timeouts_expire_over_several_ticks(node: Node) -> None:
     _, blocks = lease_many(node, 2 * LEASED_COUNT, ttl_ms=3_600_000, run_timeout_ms=1_000)
-    node.advance(1_000)
+    node.advance(1_000 + REPORT_GRACE_MS)
     written = ticks_until_quiet(node)
     assert len(written) > 2
     assert max(written) < MAX_ROWS

@@ -593,7 +593,7 @@ class RunnerPool:
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
-        # The cluster also enforces the timeout, by its own clock. Whichever side is first records the failure.
+        # The cluster enforces the timeout too, in case this report does not reach it in time.
         _send_notes(runner, context, precedes_failure=True)
         block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
         self._stop(runner, context, StopReason.RUN_TIMEOUT)

@@ -42,6 +42,9 @@ MAX_DEADLINES = 10_000
 BACKGROUND_ROWS = 1_000
 # The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
 RECHECK_MS = 500
+# Workers enforce run timeouts themselves, and the cluster does so only if no report has come this long afterwards. The
+# delay covers an outcome from just before the timeout that the worker and its node are still batching.
+REPORT_GRACE_MS = 500
 _BACKGROUND_STEPS: dict[int, Callable[[ApplyContext, bytes], None]] = {
     keys.DELETION: delete.remove_more,
     keys.BACKFILL: backfill_steps.step,
@@ -61,7 +64,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         times.append(max(expiry_ms, context.state.session_floor_ms))
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
-        times.append(max(timeout_ms, context.state.session_floor_ms))
+        times.append(max(timeout_ms + _report_grace_ms(context), context.state.session_floor_ms))
     for kind in (keys.START_DEADLINE, *_BACKGROUND_STEPS):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
@@ -100,7 +103,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
-        for key in _expired(context, keys.RUN_TIMEOUT, limit):
+        for key in _expired(context, keys.RUN_TIMEOUT, limit, _report_grace_ms(context)):
             if budget.is_spent:
                 break
             _expire_run_timeout(context, key)
@@ -169,16 +172,20 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
 
 def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
     """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the block already has that time."""
-    again_ms, table = context.now_ms + RECHECK_MS, context.tables.deadlines
+    again_ms, table = context.now_ms + RECHECK_MS - _report_grace_ms(context), context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1
     context.writer.put(table, key, timeout)
 
 
-def _expired(context: ApplyContext, kind: int, limit: int) -> list[bytes]:
-    """Returns the keys of up to `limit` expired deadlines of one kind, oldest first."""
+def _report_grace_ms(context: ApplyContext) -> int:
+    return REPORT_GRACE_MS if context.level >= levels.LEVEL_4 else 0
+
+
+def _expired(context: ApplyContext, kind: int, limit: int, grace_ms: int = 0) -> list[bytes]:
+    """Returns the keys of up to `limit` deadlines of one kind that expired at least `grace_ms` ago, oldest first."""
     found: list[bytes] = []
-    end = keys.deadline(kind, context.now_ms + 1, 0)
+    end = keys.deadline(kind, max(0, context.now_ms + 1 - grace_ms), 0)
     cursor = context.writer.cursor(context.tables.deadlines)
     if limit and cursor.set_range(bytes((kind,))):
         for key in cursor.iternext(values=False):

@@ -4,6 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.results import Acknowledged, CancelNeedsWorker, ExecutionCancelled, Leased, LeaseEnded
 from raftsched.store import rows
 from raftsched.v1 import worker_pb2
@@ -135,7 +136,7 @@ def test_a_failure_reported_twice_is_stale_the_second_time_or_harmless(node: Nod
 def test_the_run_timeout_cancels_an_execution_that_does_not_stop(node: Node) -> None:
     session = node.open_session(ttl_ms=60_000)
     asked_to_stop(node, session, run_timeout_ms=30_000)
-    node.advance(30_000)
+    node.advance(30_000 + REPORT_GRACE_MS)
     node.tick()
     assert node.state_of(1) == CANCELLED
     assert [ended.reason for ended in node.effects.leases_ended] == [worker_pb2.CANCEL_REASON_RUN_TIMEOUT]

@@ -1,4 +1,7 @@
+from raftsched.client.worker.ack_buffer import _MAX_LINGER_S
+from raftsched.dispatch.report_batcher import LONGEST_WAIT_S
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands.deadlines import RECHECK_MS, REPORT_GRACE_MS
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, START_MS, SUCCEEDED, Node
@@ -9,11 +12,11 @@ def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -
     leased = node.run(session, 2, run_timeout_ms=30_000)
     node.advance(5)
     node.start(leased.token, [1], started_ms=START_MS + 5)
-    assert node.machine.next_deadline_ms() == START_MS + 30_000
-    node.now_ms = START_MS + 29_999
+    assert node.machine.next_deadline_ms() == START_MS + 30_000 + REPORT_GRACE_MS
+    node.now_ms = START_MS + 29_999 + REPORT_GRACE_MS
     node.tick()
     assert node.state_of(2) == LEASED
-    node.now_ms = START_MS + 30_000
+    node.advance(1)
     node.tick()
     assert node.effects.leases_ended == [
         LeaseEnded(session, leased.token, [1, 2], worker_pb2.CANCEL_REASON_RUN_TIMEOUT)
@@ -27,7 +30,7 @@ def test_a_run_timeout_counts_as_a_failure_and_notifies_the_worker(node: Node) -
 
 def test_a_run_timeout_of_the_last_attempt_ends_in_the_dead_letters(node: Node) -> None:
     node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
-    node.advance(30_000)
+    node.advance(30_000 + REPORT_GRACE_MS)
     node.renew(node.execution(1).session, node.execution(1).token)
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
@@ -37,9 +40,26 @@ def test_an_execution_acknowledged_in_time_does_not_time_out(node: Node) -> None
     session = node.open_session(ttl_ms=1_000_000)
     leased = node.run(session, 3, run_timeout_ms=30_000)
     node.ack(leased.token, [1, 2])
-    node.advance(30_000)
+    node.advance(30_000 + REPORT_GRACE_MS)
     node.tick()
     assert [node.state_of(number) for number in (1, 2, 3)] == [SUCCEEDED, SUCCEEDED, FAILED]
+
+
+def test_outcomes_that_were_batched_past_the_run_timeout_still_count(node: Node) -> None:
+    leased = node.run(node.open_session(ttl_ms=1_000_000), 3, run_timeout_ms=30_000)
+    node.advance(30_000 + round((_MAX_LINGER_S + LONGEST_WAIT_S) * 1_000))
+    node.tick()
+    assert node.ack(leased.token, [1]) == []
+    node.fail(leased.token, [2], permanent=True)
+    assert [node.state_of(number) for number in (1, 2, 3)] == [SUCCEEDED, DEAD_LETTER, LEASED]
+    node.check()
+
+
+def test_a_deferred_run_timeout_gets_no_second_grace_period(node: Node) -> None:
+    node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
+    node.advance(30_000 + REPORT_GRACE_MS)
+    node.tick()
+    assert (node.state_of(1), node.machine.next_deadline_ms()) == (LEASED, node.now_ms + RECHECK_MS)
 
 
 def test_no_run_times_out_during_a_new_leaders_grace_period(node: Node) -> None:
@@ -73,10 +93,10 @@ def test_a_new_lease_has_its_own_deadline(node: Node) -> None:
     node.advance(20_000)
     node.release(leased.token, [1])
     node.lease(session)
-    node.advance(10_000)
+    node.advance(10_000 + REPORT_GRACE_MS)
     node.tick()
     assert node.state_of(1) == LEASED
-    assert node.machine.next_deadline_ms() == START_MS + 50_000
+    assert node.machine.next_deadline_ms() == START_MS + 50_000 + REPORT_GRACE_MS
 
 
 def test_timeouts_of_one_block_end_each_at_its_own_time(node: Node) -> None:
@@ -86,7 +106,7 @@ def test_timeouts_of_one_block_end_each_at_its_own_time(node: Node) -> None:
     node.create(2)
     node.fire()
     assert len(node.lease(session).executions) == 6
-    node.advance(10_000)
+    node.advance(10_000 + REPORT_GRACE_MS)
     node.tick()
     assert sorted(node.state_of(number) for number in range(1, 7)) == [LEASED] * 4 + [FAILED] * 2
     node.advance(10_000)

@@ -13,6 +13,7 @@ from raftsched.dispatch.tick_loop import TickLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import DAY_MS, HOUR_MS, YEAR_MS
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.commands.rewind import history
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
@@ -181,7 +182,8 @@ def test_backoffs_run_timeouts_sessions_and_claims_end_on_time(node: Node, ahead
     sweep(node)
     assert node.execution(1).changed_ms == START_MS + 1_000
     assert node.want(KeyClaimed, claim) == KeyClaimed(False, True, b"", leased.token, START_MS + MINUTE_MS)
-    for at_ms, state, is_open in ((4_999, LEASED, True), (5_000, FAILED, True), (10_000, FAILED, False)):
+    over_ms = 5_000 + REPORT_GRACE_MS
+    for at_ms, state, is_open in ((over_ms - 1, LEASED, True), (over_ms, FAILED, True), (10_000, FAILED, False)):
         node.now_ms = START_MS + at_ms
         node.tick()
         assert (node.state_of(2), session in node.machine.sessions) == (state, is_open)
@@ -227,7 +229,7 @@ def test_a_run_timeout_deferred_by_the_wrong_clock_expires_on_time(node: Node) -
     node.tick()
     node.rewind(HOUR_MS)
     sweep(node)
-    node.advance(5_000)
+    node.advance(5_000 + REPORT_GRACE_MS)
     node.renew(session, leased.token)
     node.tick()
     assert node.machine.counters.dead_letters == 1

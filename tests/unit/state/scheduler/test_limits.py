@@ -11,6 +11,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.results import Leased, LimitStored
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.scheduler.ring import Ring
@@ -75,7 +76,7 @@ def test_every_way_that_a_lease_ends_frees_capacity(node: Node, scope: int) -> N
     assert leased.jobs[0] == jobs[3]
     node.do(cancel_command(leased.jobs[0], {leased.executions[0]: leased.token}))
     one()
-    node.advance(1_001)
+    node.advance(1_001 + REPORT_GRACE_MS)
     node.tick()
     one()
     node.do(command_pb2.CloseSession(session=session))

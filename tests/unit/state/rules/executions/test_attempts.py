@@ -1,6 +1,7 @@
 """The records of an execution's attempts."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.store import keys
 from raftsched.store.executions import attempt_rows
@@ -69,22 +70,22 @@ def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> No
     # The fourth times out.
     leased = node.lease(session)
     node.start(leased.token, [1], started_ms=node.now_ms)
-    node.advance(5_000)
+    node.advance(5_000 + REPORT_GRACE_MS)
     node.tick()
     node.advance(2_000)
     node.fire()
     leased = node.lease(session)
     node.advance(20)
-    node.ack(leased.token, [1], START_MS + 8_210, START_MS + 8_211)
+    node.ack(leased.token, [1], START_MS + 8_710, START_MS + 8_711)
     found = attempts(node)
     assert [(row.number, row.outcome, row.worker, row.started_ms, row.ended_ms) for row in found] == [
         (1, LOST, "w-1", 0, START_MS),
         (1, SNOOZED, "w-2", START_MS + 5, START_MS + 6),
         (1, FAILED, "w-2", START_MS + 107, START_MS + 108),
         (2, TIMED_OUT, "w-2", START_MS + 1_200, START_MS + 6_200),
-        (3, SUCCEEDED, "w-2", START_MS + 8_210, START_MS + 8_211),
+        (3, SUCCEEDED, "w-2", START_MS + 8_710, START_MS + 8_711),
     ]
-    assert [row.leased_ms - START_MS for row in found] == [0, 0, 100, 1_200, 8_200]
+    assert [row.leased_ms - START_MS for row in found] == [0, 0, 100, 1_200, 8_700]
     assert (found[2].error_class, found[2].error) == ("E", "é" * 512)
     assert found[3].error_class == "raftsched.RunTimeout"
 

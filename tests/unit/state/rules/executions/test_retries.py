@@ -7,6 +7,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BACKOFF_MAX_MS, MAX_ATTEMPTS_MAX, MAX_LOST_LEASES
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.results import Acknowledged
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
@@ -120,7 +121,7 @@ def test_other_errors_are_retried(node: Node) -> None:
 
 def test_a_run_timeout_has_an_error_class_too(node: Node) -> None:
     node.run(node.open_session(ttl_ms=80_000), run_timeout_ms=2_000, non_retryable_errors=["raftsched.RunTimeout"])
-    node.advance(2_000)
+    node.advance(2_000 + REPORT_GRACE_MS)
     node.renew(node.execution(1).session, node.execution(1).token)
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
