@@ -4,7 +4,6 @@ worker_stream.py uses it to validate a worker's messages, and to encode leases. 
 of operations: the size by which commands are batched into log entries. A large message becomes several commands.
 """
 
-import itertools
 from collections.abc import Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
@@ -53,10 +52,9 @@ def lease_message(leased: Leased) -> worker_pb2.ServerMessage:
     batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
     batch.payloads.extend(leased.payloads)
     batch.traces.extend(leased.traces)
-    index_of = dict(zip(dict.fromkeys(leased.kinds), itertools.count(), strict=False))
-    batch.MergeFromString(b"".join(index_of))
-    if len(index_of) > 1:
-        batch.kind_indexes.extend(map(index_of.__getitem__, leased.kinds))
+    batch.MergeFromString(leased.kinds)
+    if len(batch.kinds) > 1:
+        batch.kind_indexes.extend(leased.kind_indexes)
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:

@@ -1,6 +1,8 @@
 """The pieces of protobuf's wire format, for code that builds messages by concatenation."""
 
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import chain, repeat
 
 # Wire types.
 VARINT, EIGHT_BYTES, WITH_LENGTH = 0, 1, 2
@@ -9,6 +11,12 @@ VARINT, EIGHT_BYTES, WITH_LENGTH = 0, 1, 2
 def with_length(number: int, content: bytes) -> bytes:
     """Encodes the field with this number, whose content is a string, a message or packed numbers."""
     return _header(number, len(content)) + content
+
+
+def repeated(number: int, contents: Sequence[bytes]) -> bytes:
+    """Like `with_length`, for all items of a repeated field."""
+    headers = map(_header, repeat(number), map(len, contents))
+    return b"".join(chain.from_iterable(zip(headers, contents, strict=True)))
 
 
 @lru_cache(maxsize=1_024)

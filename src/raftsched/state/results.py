@@ -202,9 +202,10 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The encoded job settings of each execution, for the worker; see Catalog.kinds. They are copied here because the
-    # profile may be deleted as unused before the block is sent.
-    kinds: Sequence[bytes] = ()
+    # The distinct job settings, encoded for the worker, and each execution's index into them; see Catalog.kinds. They
+    # are copied here because a profile may be deleted as unused before the block is sent.
+    kinds: bytes = b""
+    kind_indexes: Sequence[int] = ()
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)

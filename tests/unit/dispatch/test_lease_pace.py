@@ -14,7 +14,7 @@ INTERVAL_S = 2.5
 
 
 def leased(token: int, size: int) -> Leased:
-    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)], kinds=[b""])
+    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)])
 
 
 @pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])

@@ -221,7 +221,9 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
     setup.core.loop_submitted.resolve(
-        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=[KINDS[1], KINDS[3]])
+        Leased(
+            7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS[3] + KINDS[1], kind_indexes=[1, 0]
+        )
     )
     (message,) = setup.sent()
     assert message is not None
@@ -234,7 +236,9 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_loop.step()
-    setup.core.loop_submitted.resolve(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=[KINDS[3]] * 2))
+    setup.core.loop_submitted.resolve(
+        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS[3], kind_indexes=[0, 0])
+    )
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch

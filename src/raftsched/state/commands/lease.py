@@ -202,6 +202,7 @@ def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
         return nothing(context, session)
     event_counters.leased(context, taken)
     executions, profiles = tuple(taken.ids.tolist()), tuple(taken["profile"].tolist())
+    kinds, kind_indexes = context.catalog.kinds(taken["profile"])
     return Leased(
         session=session,
         token=context.token,
@@ -210,7 +211,8 @@ def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
         scheduled_for_ms=tuple(taken["scheduled_for_ms"].tolist()),
         attempts=(taken["failures"] + 1).tolist(),
         profiles=profiles,
-        kinds=context.catalog.kinds(taken["profile"]),
+        kinds=kinds,
+        kind_indexes=kind_indexes,
         traces=traces.of_block(context, taken),
         progress=notes.progress_of(context, executions),
         payloads=_payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else (),

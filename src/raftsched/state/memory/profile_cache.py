@@ -10,7 +10,7 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.sums import sums
-from raftsched.model.wire_format import with_length
+from raftsched.model.wire_format import repeated
 from raftsched.state.memory import profiles
 from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColumns, SettingsTable, Traits
 from raftsched.state.memory.profiles import Profile
@@ -145,11 +145,10 @@ class ProfileCache:
         older = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
         return np.concatenate((np.array(older, PROFILE_COLUMNS), records))
 
-    def kinds(self, profile_ids: Ints) -> list[bytes]:
-        """Returns each profile's settings for workers. Profiles with the same settings and tenant share one object.
+    def kinds(self, profile_ids: Ints) -> tuple[bytes, list[int]]:
+        """Returns the profiles' settings for workers, and the index of each profile's among them.
 
-        Each is a serialized LeaseBatch message that contains only one JobKind, so that a lease's message can be built
-        by concatenation.
+        The settings are a serialized LeaseBatch that has only `kinds`: one for each distinct tenant and settings.
         """
         columns = self.columns(profile_ids)
         pairs = columns["settings"] * _ID_BOUND + columns["tenant"]
@@ -159,11 +158,8 @@ class ProfileCache:
             name = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
             self._tenant_fields[tenant] = worker_pb2.JobKind(tenant=name).SerializeToString()
         others = {number: _kind_without_tenant(self._settings.decoded[number].serialized) for number in set(settings)}
-        found = [
-            with_length(_KINDS_FIELD, others[number] + self._tenant_fields[tenant])
-            for number, tenant in zip(settings, tenants, strict=True)
-        ]
-        return [*map(found.__getitem__, distinct.searchsorted(pairs).tolist())]
+        found = [others[number] + self._tenant_fields[tenant] for number, tenant in zip(settings, tenants, strict=True)]
+        return repeated(_KINDS_FIELD, found), distinct.searchsorted(pairs).tolist()
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.

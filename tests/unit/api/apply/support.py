@@ -49,13 +49,19 @@ def lease(api: Api, after_s: int = 0) -> Leased:
     return api.core.lease(api.core.open_session())
 
 
+def handlers_in(leased: Leased) -> list[str]:
+    """Returns the handler of each execution, as its worker is told."""
+    kinds = worker_pb2.LeaseBatch.FromString(leased.kinds).kinds
+    return [kinds[index].handler for index in leased.kind_indexes]
+
+
 def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[tuple[str, int]]:
     """Runs executions until none is ready. Returns each handler with its scheduled time, in seconds since the start."""
     api.core.now_ms += after_s * 1000
     ran = []
     while (leased := lease(api)).executions:
-        for execution, kind, time_ms in zip(leased.executions, leased.kinds, leased.scheduled_for_ms, strict=True):
-            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
+        each = zip(leased.executions, handlers_in(leased), leased.scheduled_for_ms, strict=True)
+        for execution, handler, time_ms in each:
             ran.append((handler, (time_ms - START_MS) // 1000))
             (api.core.fail if handler in failing else api.core.succeed)(replace(leased, executions=[execution]))
     api.core.machine.commit()

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.state.results import Leased
-from raftsched.v1 import worker_pb2
-from tests.unit.api.apply.support import lease, outcomes
+from tests.unit.api.apply.support import handlers_in, lease, outcomes
 from tests.unit.api.support import START_MS, Api
 
 EVERY_TEN_MINUTES = "*/10 * * * *"
@@ -24,10 +23,9 @@ class Timeline:
         if finish is not None:
             self._api.core.succeed(self._running.pop(finish))
         leased, started = lease(self._api), []
-        for execution, job, kind, tick_ms in zip(
-            leased.executions, leased.jobs, leased.kinds, leased.scheduled_for_ms, strict=True
+        for execution, job, handler, tick_ms in zip(
+            leased.executions, leased.jobs, handlers_in(leased), leased.scheduled_for_ms, strict=True
         ):
-            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
             started.append(f"{handler}#{job} 08:{(tick_ms - START_MS) // 60_000}")
             self._running[started[-1]] = replace(leased, executions=[execution])
         self._api.core.machine.commit()

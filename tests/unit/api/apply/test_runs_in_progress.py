@@ -10,8 +10,7 @@ from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolic
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Result
 from raftsched.state.rules.executions import completions
-from raftsched.v1 import worker_pb2
-from tests.unit.api.apply.support import downstream, lease, outcomes, run_all
+from tests.unit.api.apply.support import downstream, handlers_in, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
 RULES = (DependencyRule.ALL_SUCCESS, DependencyRule.ALL_DONE, DependencyRule.NONE_FAILED)
@@ -39,8 +38,7 @@ class Worker:
 
     def _take(self) -> None:
         leased = lease(self._api)
-        for execution, kind in zip(leased.executions, leased.kinds, strict=True):
-            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
+        for execution, handler in zip(leased.executions, handlers_in(leased), strict=True):
             self._running.append((handler, replace(leased, executions=[execution])))
             self.log.append(("start", handler))
 
