@@ -30,7 +30,8 @@ from raftsched.api.jobs.creation import convert_request
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
-from raftsched.dispatch.lease_loop import LEASE_LIMIT, MAX_FREE_CREDIT
+from raftsched.dispatch.lease_loop import MAX_FREE_CREDIT
+from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import Rule
@@ -395,14 +396,16 @@ def ack_of_jobs_that_pause_after_failures(bench: Bench) -> int:
 @case
 def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
     session = bench.open_session()
-    bench.create(LEASE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=10)
+    bench.create(
+        COMPLETED_AT_ONCE, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=10
+    )
     bench.fire_until_idle()
-    blocks = bench.lease_all(session, LEASE_LIMIT)
+    blocks = bench.lease_all(session, COMPLETED_AT_ONCE)
     bench.now_ms += MINUTE_MS
     bench.fire_until_idle()
     bench.start_measuring()
     bench.do(ack(blocks))
-    return LEASE_LIMIT
+    return COMPLETED_AT_ONCE
 
 
 @case

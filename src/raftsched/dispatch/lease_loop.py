@@ -18,9 +18,8 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Leased, Result
 from raftsched.store.id_columns import pack_ids
 
-# The most executions in one Lease. A larger batch is no faster, and more executions would have to run again if its
-# worker died.
-LEASE_LIMIT = 2_000
+# The most executions that one Lease asks for: as many as it can get at the newest level (state/commands/lease.py).
+LEASE_LIMIT = 4_000
 # The most payload bytes in one Lease, since a lease reaches the worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,

@@ -13,3 +13,11 @@ def test_a_batch_with_labels_can_be_preempted_while_the_machine_shows_the_previo
     node.do(create)
     assert seen.count(before) > len(create.jobs)
     assert set(seen) <= {before, (machine.applied_index, machine.digest, machine.now_ms)}
+
+
+def test_a_lease_can_be_preempted_at_each_concurrency_key(node: Node) -> None:
+    node.batch(*[create_command(concurrency_key=f"k{number}", concurrency_limit=1) for number in range(300)])
+    node.fire()
+    session, offers = node.open_session(), []
+    node.machine.set_preemption(lambda: offers.append(1))
+    assert len(node.lease(session).executions) == 300 < len(offers)

@@ -24,6 +24,7 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import keep_registered
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
+from raftsched.client.worker.credit import DEFAULT_PREFETCH_LIMIT
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
@@ -132,7 +133,7 @@ class Worker(TaskApp):
         processes: int | None = None,
         name: str = "",
         grace: timedelta | float = timedelta(seconds=30),
-        prefetch_limit: int = 4096,
+        prefetch_limit: int = DEFAULT_PREFETCH_LIMIT,
         credentials: "grpc.ChannelCredentials | None" = None,
         keep_output: bool = True,
         token: str | None = None,

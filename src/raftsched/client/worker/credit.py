@@ -22,13 +22,15 @@ _LOWERED_S = 1.0
 # A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
 # Such a worker saves up its free credit, and sends it in large *bulk grants*.
 _HIGH_THROUGHPUT_PER_SLOT = 4
-# Bounds on the size of a bulk grant. Smaller grants are not worth saving up for, and larger ones hardly lower the cost
-# per execution any further.
+# Bounds on the size of a bulk grant. Smaller grants are not worth saving up for, and a larger one would not fit into
+# one lease.
 _MIN_BULK_GRANT = 128
-_MAX_BULK_GRANT = 2_000
+_MAX_BULK_GRANT = 4_000
 # The target is split into at least this many bulk grants, so that the executions of one grant run while the others are
 # in flight.
 _MIN_GRANTS_IN_FLIGHT = 3
+# The default bound on the target. It has room for that many grants of the largest size, beside the default concurrency.
+DEFAULT_PREFETCH_LIMIT = 12_288
 
 
 class CreditPolicy:

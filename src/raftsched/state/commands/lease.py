@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
@@ -33,7 +34,11 @@ from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
-MAX_EXECUTIONS = 2_000
+MAX_EXECUTIONS = 4_000
+_MAX_EXECUTIONS_BEFORE_LEVEL_4 = 2_000
+# The most executions in one block that have progress from an earlier attempt. That keeps its message within the 8 MiB
+# of progress that the worker protocol allows.
+MAX_WITH_PROGRESS = 2_000
 # What a selection costs of the command's budget, if all its executions are ended instead of leased.
 _SELECTION_ROWS = 25
 
@@ -97,7 +102,8 @@ def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]
     if context.suspects.runs_alone(session):
         return []
     suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
-    return [*suspects, (context.ready, MAX_EXECUTIONS)]
+    max_size = MAX_EXECUTIONS if context.level >= levels.LEVEL_4 else _MAX_EXECUTIONS_BEFORE_LEVEL_4
+    return [*suspects, (context.ready, max_size)]
 
 
 def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
@@ -154,12 +160,16 @@ def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBa
 def count_fitting(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> int:
     """Returns how many executions, from the first on, fit into one block.
 
-    The block's message carries each execution's payload and, for a dependent job, the outcomes of its upstreams.
+    The block's message carries each execution's payload, its last progress and, for a dependent job, the outcomes of
+    its upstreams.
     """
     fitting, sizes = len(found), found.payload_bytes
+    if fitting > MAX_WITH_PROGRESS and (with_progress := notes.progress_of(context, ids := found.ids.tolist())):
+        fitting = _count_within(MAX_WITH_PROGRESS, arrays.ints([one in with_progress for one in ids]))
     if upstreams.any_depends(context, found):
         counts = arrays.ints(upstreams.count_each(context, found))
-        fitting, sizes = _count_within(upstreams.MAX_AT_ONCE, counts), sizes + upstreams.BYTES_EACH * counts
+        fitting = min(fitting, _count_within(upstreams.MAX_AT_ONCE, counts))
+        sizes = sizes + upstreams.BYTES_EACH * counts
     return min(fitting, _count_within(payload_bytes_limit, sizes)) if payload_bytes_limit else fitting
 
 

@@ -211,7 +211,8 @@ class ReadyQueue:
             if foreign := ready.foreign_kinds(handlers):
                 of_queue = of_queue[0], handlers.digest
             places.append(((self.suspicion, queue, rank), handlers.digest if foreign else SHARED))
-            priorities.append(Turns(rank, ready, foreign, self._cursors.get(*places[-1]), allowance, wait))
+            cursors = self._cursors.get(*places[-1])
+            priorities.append(Turns(rank, ready, foreign, cursors, allowance, wait, self._writer.allow_preemption))
         count, moved = take_by_priority(priorities, limit, self._cursors.get(*of_queue), allowance)
         while allowance.key_refills_ms:
             self._key_throttles.wait(queue, *allowance.key_refills_ms.popitem())

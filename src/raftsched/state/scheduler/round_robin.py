@@ -43,6 +43,7 @@ class Turns:
         cursors: Mapping[int, int],
         allowance: Allowance,
         wait: Callable[[int, Waiter], None],
+        allow_preemption: Callable[[], None],
     ) -> None:
         """`foreign` has the kinds of lanes that the worker cannot run.
 
@@ -56,6 +57,7 @@ class Turns:
         self._cursors = cursors
         self._allowance = allowance
         self._wait = wait
+        self._allow_preemption = allow_preemption
         # Whether an execution was taken under the limit of a handler or key, which other lanes may share.
         self._is_contended = False
         # The result: the entries in the order of their turns, and the new cursors (cursors.py).
@@ -114,6 +116,8 @@ class Turns:
             if kind.concurrency_limit:
                 most = min(most, allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate))
         if kind.concurrency_limit:
+            # The turn of a key that many tenants share takes ten times as long as others.
+            self._allow_preemption()
             allowance.spend(key_slot(lane & KEY_MASK), most)
             self._is_contended = True
         if is_limited:

@@ -4,7 +4,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.client.worker.credit import CreditPolicy, StreamCredit, bulk_grant_size, distribute
+from raftsched.client.worker.credit import (
+    DEFAULT_PREFETCH_LIMIT,
+    CreditPolicy,
+    StreamCredit,
+    bulk_grant_size,
+    distribute,
+)
+from raftsched.dispatch.lease_loop import LEASE_LIMIT
 
 
 class Clock:
@@ -108,3 +115,8 @@ def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() 
     assert policy.target(0) == 100
     policy.lower(1, least=200)
     assert policy.target(0) == 100
+
+
+@pytest.mark.parametrize("streams", [1, 3])
+def test_the_fastest_worker_asks_for_full_leases_by_default(streams: int) -> None:
+    assert bulk_grant_size(DEFAULT_PREFETCH_LIMIT, slots=100, streams=streams) == LEASE_LIMIT

@@ -37,6 +37,22 @@ def test_the_next_lease_carries_the_last_progress(node: Node) -> None:
     assert dict(batch.progress) == {1: ProgressReport(value=b"5", total=9, message="é")}
 
 
+def test_a_lease_carries_at_most_8_mib_of_progress(node: Node) -> None:
+    session = node.open_session()
+    node.create(2_500)
+    node.fire(2_500)
+    first = node.lease(session, 2_500)
+    report = ProgressReport(value=b"1" * limits.PROGRESS_MAX_BYTES, sequence=1)
+    notes = [Note(token=first.token, execution_id=one, progress=report) for one in first.executions[100:]]
+    for command, _ in note_commands(notes, "notes", levels.LEVEL_4):
+        node.do(command.keep_notes)
+    node.release(first.token, first.executions)
+    leases = [node.lease(session, 2_500), node.lease(session, 2_500)]
+    assert [(len(one.executions), len(one.progress)) for one in leases] == [(2_100, 2_000), (400, 400)]
+    assert sum(len(row.value) for row in leases[0].progress.values()) <= 8 << 20
+    node.check()
+
+
 def test_an_attempt_that_is_over_may_add_its_output_but_no_progress(node: Node) -> None:
     session = node.open_session()
     first = node.run(session, 1)

@@ -15,7 +15,7 @@ from raftsched.v1 import worker_pb2
 def keep_output(context: ApplyContext, execution_key: bytes, execution_row: bytes, token: int, output: str) -> None:
     """Stores the output of the attempt with this fencing token, if it is the current or a recorded earlier attempt.
 
-    Earlier attempts are accepted because of run timeouts: the cluster ends such an attempt first, and the worker sends
+    Earlier attempts are accepted because of run timeouts: if the cluster ends such an attempt first, the worker sends
     the output only when it has learned of that.
     """
     if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token:
