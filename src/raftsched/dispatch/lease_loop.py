@@ -22,6 +22,8 @@ from raftsched.store.id_columns import pack_ids
 LEASE_LIMIT = 4_000
 # The most payload bytes in one Lease, since a lease reaches the worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
+# A Lease asks for executions whose payloads are expected to fill this much of its limit.
+_PAYLOAD_FRACTION = 0.9
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
 # idle workers.
 MAX_FREE_CREDIT = 10_000
@@ -81,10 +83,18 @@ class _Stream:
     capacity: int = 0
     # The payload limit of the next Lease. It is 0 while the connection's bandwidth is used up (lease_pace.py).
     payload_bytes_limit: int = PAYLOAD_BYTES_LIMIT
+    # The mean size of a payload in the latest lease, rounded down.
+    mean_payload_bytes: int = 0
 
     @property
     def free(self) -> int:
         return max(0, min(self.credit_total - self.promised, MAX_FREE_CREDIT))
+
+    @property
+    def lease_limit(self) -> int:
+        """How many executions to ask for. If their payloads did not fit, every node would have to choose them again."""
+        fitting = _PAYLOAD_FRACTION * self.payload_bytes_limit / (self.mean_payload_bytes + 1)
+        return min(self.free, LEASE_LIMIT, max(1, int(fitting)))
 
 
 @dataclass(slots=True)
@@ -350,7 +360,7 @@ class LeaseLoop:
             if stream.not_before_s > now_s:
                 waits_s.append(stream.not_before_s - now_s)
             else:
-                self._lease(stream_id, stream, min(stream.free, LEASE_LIMIT))
+                self._lease(stream_id, stream, stream.lease_limit)
         if len(streams) == STREAMS_AT_ONCE and asked < worker_group.asked < leasable:
             waits_s.append(0.0)
 
@@ -411,6 +421,7 @@ class LeaseLoop:
                 self._place(stream_id, stream)
                 self._update_availability(stream_id, stream)
             if isinstance(result, Leased) and granted:
+                stream.mean_payload_bytes = sum(map(len, result.payloads)) // granted
                 for worker_group in stream.worker_groups:
                     worker_group.refill_wait_s = 0.0
                     self._worker_groups[worker_group.queue][worker_group.handlers] = self._worker_groups[

@@ -20,6 +20,9 @@ RECEIPT_EVERY_BYTES = SMALLEST_ALLOWANCE_BYTES // 2
 _BUDGET_FRACTION = 0.3
 # One receipt raises the allowance to at most this multiple of the bytes that were in flight once its batch was sent.
 _GROWTH = 4
+# The allowance counts as used up once less than an eighth of it is free. The rest would only buy a tiny lease, as in
+# TCP's silly window syndrome.
+_LEAST_FREE_DIVISOR = 8
 
 
 class _Awaited(NamedTuple):
@@ -53,7 +56,8 @@ class LeasePace:
     @property
     def free_bytes(self) -> int:
         """The payload limit for the next batch. At 0, the stream waits for a receipt."""
-        return max(0, self._allowance_bytes - self._sent_bytes + self._received_bytes)
+        free_bytes = self._allowance_bytes - self._sent_bytes + self._received_bytes
+        return free_bytes if free_bytes >= self._allowance_bytes // _LEAST_FREE_DIVISOR else 0
 
     def sent(self, leased: Leased, now_s: float) -> bool:
         """Counts a batch as sent, and returns whether to request a receipt for it."""

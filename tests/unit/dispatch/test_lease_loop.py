@@ -1,5 +1,7 @@
 """How workers' credits become leases."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftsched.dispatch.lease_loop import (
@@ -106,6 +108,20 @@ def test_a_large_credit_is_leased_in_parts_with_one_in_flight() -> None:
     setup.submitted.resolve(leased(LEASE_LIMIT))
     setup.loop.step()
     assert setup.limits() == [LEASE_LIMIT, LEASE_LIMIT]
+
+
+@pytest.mark.parametrize(("size_bytes", "limit"), [(0, LEASE_LIMIT), (999, 90), (256 << 10, 1)])
+def test_a_lease_asks_for_no_more_than_the_latest_payloads_would_let_fit(size_bytes: int, limit: int) -> None:
+    setup = Setup()
+    setup.loop.credit(1, 10 * LEASE_LIMIT)
+    setup.loop.limit_payloads(1, 100_000)
+    setup.loop.step()
+    setup.submitted.resolve(replace(leased(2), payloads=[bytes(size_bytes)] * 2))
+    setup.loop.step()
+    # A lease without payloads lifts the limit again.
+    setup.submitted.resolve(leased(1))
+    setup.loop.step()
+    assert setup.limits() == [LEASE_LIMIT, limit, LEASE_LIMIT]
 
 
 def test_grants_reach_their_stream() -> None:

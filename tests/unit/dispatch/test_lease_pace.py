@@ -54,3 +54,13 @@ async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: b
     await setup.stream.handle(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=9)))
     loop.step()
     assert submitted.waiting
+
+
+def test_the_last_eighth_of_the_allowance_waits_for_a_receipt() -> None:
+    pace = LeasePace(INTERVAL_S)
+    assert pace.sent(leased(1, SMALLEST_ALLOWANCE_BYTES * 7 // 8), 0.0)
+    assert pace.free_bytes == SMALLEST_ALLOWANCE_BYTES // 8
+    pace.sent(leased(2, 1), 0.0)
+    assert pace.free_bytes == 0
+    pace.received(1, 0.01)
+    assert pace.free_bytes > SMALLEST_ALLOWANCE_BYTES
