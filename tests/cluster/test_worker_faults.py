@@ -1,17 +1,20 @@
 """Workers are killed and frozen while they run jobs. Other workers get the jobs once the session has expired."""
 
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
+from raftsched.client import ExecutionState, SyncClient
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
-from tests.cluster.ledger import Ledger, timestamp
+from tests.cluster.ledger import Ledger, recorded_job, timestamp
 from tests.cluster.load import ALLOWANCE_MS, finish, start_load, wait_progress
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
 COUNT = 20
+BACKLOG = 10_000
 
 
 @pytest.fixture
@@ -91,6 +94,23 @@ def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -
     report = ledger.check(ALLOWANCE_MS)
     assert report.extra_runs == 0
     assert ledger.completed() == COUNT
+
+
+def test_a_worker_that_stops_amid_a_backlog_loses_none_of_its_prefetched_leases(cluster: Cluster) -> None:
+
+    jobs = [recorded_job(f"quick-{index}") for index in range(BACKLOG)]
+    for job in jobs:
+        job.run_at.CopyFrom(timestamp(now_ms()))
+    cluster.api.create_batch(jobs)
+    stopping = cluster.start_worker("stopping")
+    until(lambda: len(cluster.runs()) > BACKLOG // 10, "the worker is prefetching")
+    assert stopping.terminate() == 0
+    cluster.start_worker("second")
+    cluster.wait_drained()
+    with SyncClient(list(cluster.addresses.values())) as client:
+        found = Counter((one.state, one.lost_leases) for one in client.find_executions(linearizable=True))
+    assert found == {(ExecutionState.SUCCEEDED, 0): BACKLOG}
+    assert len(cluster.runs()) == BACKLOG
 
 
 @pytest.mark.soak
