@@ -5,7 +5,6 @@ Credit is the number of executions that the worker is willing to receive. The wo
 busy without leasing work that then waits on this worker. `Link` applies these decisions.
 """
 
-import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -17,8 +16,6 @@ _WINDOW_S = 0.5
 # towards `_WINDOW_S`. It lasts until the next lease arrives, but at most `_MAX_PAUSE_S`.
 _MIN_BURST = 16
 _MAX_PAUSE_S = 1.5
-# A worker that was idle extrapolates its first results to `_WINDOW_S`, by at most this factor.
-_MAX_EXTRAPOLATION = 16
 # How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, but it covers all
 # handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
@@ -47,9 +44,6 @@ class CreditPolicy:
     The wait for the next lease after a burst is not part of the half second. Otherwise a busy cluster would look like
     slow handlers: the target would fall, and the smaller leases would make the cluster busier still.
 
-    A worker that was idle has not worked for half a second yet, so its throughput so far is extrapolated. If its first
-    100 executions took 0.1 s, they count as 500. Otherwise the target could only double with each round trip.
-
     Only the event loop uses this class.
     """
 
@@ -65,10 +59,6 @@ class CreditPolicy:
         self._pause_began_s: float | None = None
         # The total of finished executions when the worker last had no work.
         self._completed_when_idle = 0
-        # Whether no lease has arrived since the worker last had no work.
-        self._is_idle = True
-        # The time without pauses of the latest lease that found the worker idle, with nothing finished in the window.
-        self._woken_s = -math.inf
         # `_lowered` stands in for `concurrency` until the monotonic time `_lowered_until_s`.
         self._lowered = concurrency
         self._lowered_until_s = clock()
@@ -77,15 +67,12 @@ class CreditPolicy:
         """Records that no execution is waiting or running. It may be called repeatedly."""
         if completed - self._completed_when_idle >= _MIN_BURST:
             self._pause_began_s = self._clock()
-        self._completed_when_idle, self._is_idle = completed, True
+        self._completed_when_idle = completed
 
     def leased(self) -> None:
         """Records that a lease has arrived."""
         self._paused_s += self._current_pause_s()
         self._pause_began_s = None
-        if self._is_idle and not self._recent(self._completed_when_idle):
-            self._woken_s = self._now_s()
-        self._is_idle = False
 
     def _current_pause_s(self) -> float:
         return 0.0 if self._pause_began_s is None else min(self._clock() - self._pause_began_s, _MAX_PAUSE_S)
@@ -104,19 +91,10 @@ class CreditPolicy:
 
     def reset(self, completed: int) -> None:
         """Forgets the recent throughput, so that the target grows again from `concurrency`."""
-        self._samples, self._woken_s = deque([(self._now_s(), completed)]), -math.inf
+        self._samples = deque([(self._now_s(), completed)])
 
     def target(self, completed: int) -> int:
         """Returns the current target. `completed` is the number of executions finished since the worker started."""
-        recent = self._recent(completed)
-        if recent >= _MIN_BURST and (worked_s := self._now_s() - self._woken_s) < _WINDOW_S:
-            recent = int(recent * _WINDOW_S / max(worked_s, _WINDOW_S / _MAX_EXTRAPOLATION))
-        slots = self._lowered if self._clock() < self._lowered_until_s else self._concurrency
-        # With slow handlers `recent` is about 0, so the target is just the concurrency, and nothing is prefetched.
-        return min(self._limit, max(slots + min(recent, slots), recent))
-
-    def _recent(self, completed: int) -> int:
-        """Returns the number of executions that finished in the last `_WINDOW_S`."""
         now_s = self._now_s()
         samples = self._samples
         # One sample per 10 ms is precise enough, and bounds the size of the deque.
@@ -124,7 +102,11 @@ class CreditPolicy:
             samples.append((now_s, completed))
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
-        return completed - samples[0][1]
+        recent = completed - samples[0][1]
+        slots = self._lowered if self._clock() < self._lowered_until_s else self._concurrency
+        # `recent` is the number of executions that finished in the last _WINDOW_S. With slow handlers it is about 0, so
+        # the target is just the concurrency, and the worker prefetches nothing.
+        return min(self._limit, max(slots + min(recent, slots), recent))
 
 
 @dataclass(slots=True)

@@ -120,37 +120,3 @@ def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() 
 @pytest.mark.parametrize("streams", [1, 3])
 def test_the_fastest_worker_asks_for_full_leases_by_default(streams: int) -> None:
     assert bulk_grant_size(DEFAULT_PREFETCH_LIMIT, slots=100, streams=streams) == LEASE_LIMIT
-
-
-@pytest.mark.parametrize(
-    ("finished", "took_s", "expected"),
-    [(100, 0.1, 500), (100, 0.001, 1_600), (100, 0.6, 200), (15, 0.001, 115)],
-    ids=["quick", "at most 16 times", "slow", "too few"],
-)
-def test_a_worker_that_was_idle_extrapolates_its_first_results(finished: int, took_s: float, expected: int) -> None:
-    clock = Clock()
-    policy = CreditPolicy(concurrency=100, limit=4096, clock=clock)
-    clock.now_s += 60
-    policy.leased()
-    clock.now_s += took_s
-    assert policy.target(finished) == pytest.approx(expected, abs=1)
-
-
-def test_handlers_that_began_before_the_latest_lease_are_not_extrapolated() -> None:
-    clock = Clock()
-    policy = CreditPolicy(concurrency=100, limit=4096, clock=clock)
-    policy.leased()
-    clock.now_s += 10
-    policy.target(0)
-    policy.leased()
-    clock.now_s += 0.01
-    assert policy.target(99) == 199
-
-
-def test_a_reset_ends_the_extrapolation() -> None:
-    clock = Clock()
-    policy = CreditPolicy(concurrency=100, limit=4096, clock=clock)
-    policy.leased()
-    policy.reset(0)
-    clock.now_s += 0.01
-    assert policy.target(100) == 200
