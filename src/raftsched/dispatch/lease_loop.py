@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
+from raftsched.dispatch.lease_pace import BYTES_PER_EXECUTION, message_bytes
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -22,8 +23,8 @@ from raftsched.store.id_columns import pack_ids
 LEASE_LIMIT = 4_000
 # The most payload bytes in one Lease, since a lease reaches the worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
-# A Lease asks for executions whose payloads are expected to fill this much of its limit.
-_PAYLOAD_FRACTION = 0.9
+# A Lease asks for as many executions as are expected to fill this much of its limit in bytes.
+_FILL_FRACTION = 0.9
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
 # idle workers.
 MAX_FREE_CREDIT = 10_000
@@ -83,8 +84,8 @@ class _Stream:
     capacity: int = 0
     # The payload limit of the next Lease. It is 0 while the connection's bandwidth is used up (lease_pace.py).
     payload_bytes_limit: int = PAYLOAD_BYTES_LIMIT
-    # The mean size of a payload in the latest lease, rounded down.
-    mean_payload_bytes: int = 0
+    # The size of the latest lease's message, divided by its number of executions.
+    bytes_per_execution: float = BYTES_PER_EXECUTION
 
     @property
     def free(self) -> int:
@@ -92,8 +93,11 @@ class _Stream:
 
     @property
     def lease_limit(self) -> int:
-        """How many executions to ask for. If their payloads did not fit, every node would have to choose them again."""
-        fitting = _PAYLOAD_FRACTION * self.payload_bytes_limit / (self.mean_payload_bytes + 1)
+        """How many executions to ask for, so that their whole message is likely to fit into `payload_bytes_limit`.
+
+        The state machine enforces that limit only for payloads, and must choose again if they exceed it.
+        """
+        fitting = _FILL_FRACTION * self.payload_bytes_limit / self.bytes_per_execution
         return min(self.free, LEASE_LIMIT, max(1, int(fitting)))
 
 
@@ -421,7 +425,7 @@ class LeaseLoop:
                 self._place(stream_id, stream)
                 self._update_availability(stream_id, stream)
             if isinstance(result, Leased) and granted:
-                stream.mean_payload_bytes = sum(map(len, result.payloads)) // granted
+                stream.bytes_per_execution = message_bytes(result) / granted
                 for worker_group in stream.worker_groups:
                     worker_group.refill_wait_s = 0.0
                     self._worker_groups[worker_group.queue][worker_group.handlers] = self._worker_groups[

@@ -1,4 +1,4 @@
-"""Flow control for leases: limits the payload bytes in flight to a worker to what its bandwidth can carry.
+"""Flow control for leases: limits the bytes in flight to a worker to what its bandwidth can carry.
 
 Without the limit, a large batch of leased executions could be revoked while it is still in transit, because a lease
 that the worker's heartbeats do not list within the *grant timeout* is released. Heartbeat responses would also queue
@@ -20,9 +20,23 @@ RECEIPT_EVERY_BYTES = SMALLEST_ALLOWANCE_BYTES // 2
 _BUDGET_FRACTION = 0.3
 # One receipt raises the allowance to at most this multiple of the bytes that were in flight once its batch was sent.
 _GROWTH = 4
+# What an execution's ids, time, attempt number and kind index take in a message, roughly.
+BYTES_PER_EXECUTION = 26
 # The allowance counts as used up once less than an eighth of it is free. The rest would only buy a tiny lease, as in
 # TCP's silly window syndrome.
 _LEAST_FREE_DIVISOR = 8
+
+
+def message_bytes(leased: Leased) -> int:
+    """Estimates the size of a lease's message."""
+    return (
+        BYTES_PER_EXECUTION * len(leased.executions)
+        + len(leased.kinds)
+        + sum(map(len, leased.payloads))
+        + sum(trace.ByteSize() for trace in leased.traces)
+        + sum(len(row.value) + len(row.message) for row in leased.progress.values())
+        + sum(upstreams.BYTES_EACH + len(one.error) for _, found in leased.upstreams for one in found)
+    )
 
 
 class _Awaited(NamedTuple):
@@ -36,7 +50,7 @@ class _Awaited(NamedTuple):
 
 
 class LeasePace:
-    """The send window of one worker stream, in payload bytes.
+    """The send window of one worker stream, in bytes of lease messages.
 
     Invariant: `_received_bytes` <= `_sent_bytes`, and the allowance is at least SMALLEST_ALLOWANCE_BYTES.
     """
@@ -55,14 +69,13 @@ class LeasePace:
 
     @property
     def free_bytes(self) -> int:
-        """The payload limit for the next batch. At 0, the stream waits for a receipt."""
+        """The size limit for the next batch. At 0, the stream waits for a receipt."""
         free_bytes = self._allowance_bytes - self._sent_bytes + self._received_bytes
         return free_bytes if free_bytes >= self._allowance_bytes // _LEAST_FREE_DIVISOR else 0
 
     def sent(self, leased: Leased, now_s: float) -> bool:
         """Counts a batch as sent, and returns whether to request a receipt for it."""
-        self._sent_bytes += sum(map(len, leased.payloads))
-        self._sent_bytes += sum(upstreams.BYTES_EACH + len(one.error) for _, found in leased.upstreams for one in found)
+        self._sent_bytes += message_bytes(leased)
         covered_bytes = self._awaited[-1].sent_bytes if self._awaited else self._received_bytes
         if self._sent_bytes - covered_bytes < RECEIPT_EVERY_BYTES:
             return False

@@ -110,15 +110,19 @@ def test_a_large_credit_is_leased_in_parts_with_one_in_flight() -> None:
     assert setup.limits() == [LEASE_LIMIT, LEASE_LIMIT]
 
 
-@pytest.mark.parametrize(("size_bytes", "limit"), [(0, LEASE_LIMIT), (999, 90), (256 << 10, 1)])
-def test_a_lease_asks_for_no_more_than_the_latest_payloads_would_let_fit(size_bytes: int, limit: int) -> None:
+@pytest.mark.parametrize(("size_bytes", "limit"), [(0, LEASE_LIMIT), (974, 180), (256 << 10, 1)])
+@pytest.mark.parametrize("field", ["payloads", "kinds"])
+def test_a_lease_asks_for_no_more_than_would_fit_at_the_latest_size(field: str, size_bytes: int, limit: int) -> None:
     setup = Setup()
     setup.loop.credit(1, 10 * LEASE_LIMIT)
-    setup.loop.limit_payloads(1, 100_000)
+    setup.loop.limit_payloads(1, 200_000)
     setup.loop.step()
-    setup.submitted.resolve(replace(leased(2), payloads=[bytes(size_bytes)] * 2))
+    if field == "payloads":
+        setup.submitted.resolve(replace(leased(2), payloads=[bytes(size_bytes)] * 2))
+    else:
+        setup.submitted.resolve(replace(leased(2), kinds=bytes(2 * size_bytes)))
     setup.loop.step()
-    # A lease without payloads lifts the limit again.
+    # A small message lifts the limit again.
     setup.submitted.resolve(leased(1))
     setup.loop.step()
     assert setup.limits() == [LEASE_LIMIT, limit, LEASE_LIMIT]

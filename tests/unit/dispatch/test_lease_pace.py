@@ -1,20 +1,34 @@
-"""Payloads reach a worker before the grant timeout, however low its bandwidth is."""
+"""Leases reach a worker before the grant timeout, however low its bandwidth is."""
 
 from collections import deque
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from raftsched.dispatch.lease_loop import PAYLOAD_BYTES_LIMIT
-from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
+from raftsched.dispatch.lease_pace import BYTES_PER_EXECUTION, SMALLEST_ALLOWANCE_BYTES, LeasePace, message_bytes
+from raftsched.dispatch.worker_messages import lease_message
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import Setup, hello
+from tests.unit.state.support.machines import Node
 
 INTERVAL_S = 2.5
 
 
 def leased(token: int, size: int) -> Leased:
-    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)])
+    """Returns a lease whose message counts as `size` bytes, or as BYTES_PER_EXECUTION if that is more."""
+    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(max(0, size - BYTES_PER_EXECUTION))])
+
+
+@pytest.mark.parametrize("tenants", [1, 500])
+@pytest.mark.parametrize("payload_bytes", [0, 100])
+def test_the_estimate_covers_the_whole_message(tmp_path: Path, tenants: int, payload_bytes: int) -> None:
+    node, names = Node(tmp_path), [f"customer-{number}" for number in range(tenants)]
+    with closing(node.machine):
+        found = node.run(node.open_session(), 500, tenants=names, payloads=[bytes(payload_bytes)] * 500)
+    assert 0.9 < message_bytes(found) / lease_message(found).ByteSize() < 1.25
 
 
 @pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])
