@@ -24,7 +24,6 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import keep_registered
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
-from raftsched.client.worker.credit import DEFAULT_PREFETCH_LIMIT
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
@@ -105,7 +104,8 @@ class Worker(TaskApp):
         grace: How long running handlers may take to finish after a stop request. Handlers that are still running then
             are cancelled, and get two more seconds to clean up. Their executions run again, without counting a failure.
         prefetch_limit: The maximum number of executions to request in advance. Within this limit, the worker requests
-            only as many as its handlers can start within half a second.
+            only as many as its handlers can start within half a second. If it runs over 8,000 a second, 12,288 gives it
+            the largest leases, which cost the cluster less. An urgent job may then wait longer in the worker.
         credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         token: The access token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of
@@ -133,7 +133,7 @@ class Worker(TaskApp):
         processes: int | None = None,
         name: str = "",
         grace: timedelta | float = timedelta(seconds=30),
-        prefetch_limit: int = DEFAULT_PREFETCH_LIMIT,
+        prefetch_limit: int = 4096,
         credentials: "grpc.ChannelCredentials | None" = None,
         keep_output: bool = True,
         token: str | None = None,

@@ -29,8 +29,6 @@ _MAX_BULK_GRANT = 4_000
 # The target is split into at least this many bulk grants, so that the executions of one grant run while the others are
 # in flight.
 _MIN_GRANTS_IN_FLIGHT = 3
-# The default bound on the target. It has room for that many grants of the largest size, beside the default concurrency.
-DEFAULT_PREFETCH_LIMIT = 12_288
 
 
 class CreditPolicy:

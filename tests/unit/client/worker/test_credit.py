@@ -4,13 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.client.worker.credit import (
-    DEFAULT_PREFETCH_LIMIT,
-    CreditPolicy,
-    StreamCredit,
-    bulk_grant_size,
-    distribute,
-)
+from raftsched.client.worker.credit import CreditPolicy, StreamCredit, bulk_grant_size, distribute
 from raftsched.dispatch.lease_loop import LEASE_LIMIT
 
 
@@ -118,5 +112,5 @@ def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() 
 
 
 @pytest.mark.parametrize("streams", [1, 3])
-def test_the_fastest_worker_asks_for_full_leases_by_default(streams: int) -> None:
-    assert bulk_grant_size(DEFAULT_PREFETCH_LIMIT, slots=100, streams=streams) == LEASE_LIMIT
+def test_the_recommended_prefetch_limit_asks_for_full_leases(streams: int) -> None:
+    assert bulk_grant_size(12_288, slots=100, streams=streams) == LEASE_LIMIT
