@@ -105,7 +105,7 @@ class Worker(TaskApp):
             are cancelled, and get two more seconds to clean up. Their executions run again, without counting a failure.
         prefetch_limit: The maximum number of executions to request in advance. Within this limit, the worker requests
             only as many as its handlers can start within half a second. If it runs over 8,000 a second, 12,288 gives it
-            the largest leases, which cost the cluster less. An urgent job may then wait longer in the worker.
+            larger leases, which cost the cluster less. An urgent job may then wait longer in the worker.
         credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         token: The access token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of
