@@ -158,6 +158,7 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Release
 	//	*WorkerMessage_Goodbye
 	//	*WorkerMessage_Receipt
+	//	*WorkerMessage_Exchange
 	Message       isWorkerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -290,6 +291,15 @@ func (x *WorkerMessage) GetReceipt() *Receipt {
 	return nil
 }
 
+func (x *WorkerMessage) GetExchange() *WorkerExchange {
+	if x != nil {
+		if x, ok := x.Message.(*WorkerMessage_Exchange); ok {
+			return x.Exchange
+		}
+	}
+	return nil
+}
+
 type isWorkerMessage_Message interface {
 	isWorkerMessage_Message()
 }
@@ -337,6 +347,11 @@ type WorkerMessage_Receipt struct {
 	Receipt *Receipt `protobuf:"bytes,10,opt,name=receipt,proto3,oneof"`
 }
 
+type WorkerMessage_Exchange struct {
+	// Only after a Welcome with `uses_exchanges`. Since 0.5.0.
+	Exchange *WorkerExchange `protobuf:"bytes,11,opt,name=exchange,proto3,oneof"`
+}
+
 func (*WorkerMessage_Hello) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Credit) isWorkerMessage_Message() {}
@@ -357,6 +372,8 @@ func (*WorkerMessage_Goodbye) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Receipt) isWorkerMessage_Message() {}
 
+func (*WorkerMessage_Exchange) isWorkerMessage_Message() {}
+
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -368,6 +385,7 @@ type ServerMessage struct {
 	//	*ServerMessage_CancelExecution
 	//	*ServerMessage_Drain
 	//	*ServerMessage_SessionLost
+	//	*ServerMessage_Exchange
 	Message       isServerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -473,6 +491,15 @@ func (x *ServerMessage) GetSessionLost() *SessionLost {
 	return nil
 }
 
+func (x *ServerMessage) GetExchange() *NodeExchange {
+	if x != nil {
+		if x, ok := x.Message.(*ServerMessage_Exchange); ok {
+			return x.Exchange
+		}
+	}
+	return nil
+}
+
 type isServerMessage_Message interface {
 	isServerMessage_Message()
 }
@@ -509,6 +536,11 @@ type ServerMessage_SessionLost struct {
 	SessionLost *SessionLost `protobuf:"bytes,7,opt,name=session_lost,json=sessionLost,proto3,oneof"`
 }
 
+type ServerMessage_Exchange struct {
+	// After a Welcome with `uses_exchanges`, all further messages have this form. Since 0.5.0.
+	Exchange *NodeExchange `protobuf:"bytes,8,opt,name=exchange,proto3,oneof"`
+}
+
 func (*ServerMessage_Welcome) isServerMessage_Message() {}
 
 func (*ServerMessage_LeaseBatch) isServerMessage_Message() {}
@@ -522,6 +554,110 @@ func (*ServerMessage_CancelExecution) isServerMessage_Message() {}
 func (*ServerMessage_Drain) isServerMessage_Message() {}
 
 func (*ServerMessage_SessionLost) isServerMessage_Message() {}
+
+func (*ServerMessage_Exchange) isServerMessage_Message() {}
+
+// Everything that a worker has to say, in one message. The node handles it in one round.
+type WorkerExchange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1–1,000 messages, each with the meaning and the limits that it has alone. None may be a Hello or an exchange.
+	Messages      []*WorkerMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerExchange) Reset() {
+	*x = WorkerExchange{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerExchange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerExchange) ProtoMessage() {}
+
+func (x *WorkerExchange) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerExchange.ProtoReflect.Descriptor instead.
+func (*WorkerExchange) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WorkerExchange) GetMessages() []*WorkerMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+// Everything that a node has to say, in one message: usually confirmations, a renewal and a lease.
+type NodeExchange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Handle them in order. None is a Welcome or an exchange.
+	Messages []*ServerMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
+	// The exchange interval: the time that the worker should leave between two exchanges on this stream, until a later
+	// message changes it. It grows with the node's load, up to 1,000. It is 0 only while the node has little to do.
+	IntervalMs    uint32 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeExchange) Reset() {
+	*x = NodeExchange{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeExchange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeExchange) ProtoMessage() {}
+
+func (x *NodeExchange) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeExchange.ProtoReflect.Descriptor instead.
+func (*NodeExchange) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NodeExchange) GetMessages() []*ServerMessage {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *NodeExchange) GetIntervalMs() uint32 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
 
 type Hello struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -541,13 +677,15 @@ type Hello struct {
 	// True if the worker honours LeaseBatch.wants_receipt. The node then adapts the size of batches to the connection's
 	// bandwidth.
 	SendsReceipts bool `protobuf:"varint,6,opt,name=sends_receipts,json=sendsReceipts,proto3" json:"sends_receipts,omitempty"`
+	// True if the worker understands NodeExchange, LeaseBatch.known_kinds and LeaseBatch.tenants. Since 0.5.0.
+	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -559,7 +697,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -572,7 +710,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Hello) GetWorker() string {
@@ -617,6 +755,13 @@ func (x *Hello) GetSendsReceipts() bool {
 	return false
 }
 
+func (x *Hello) GetUsesExchanges() bool {
+	if x != nil {
+		return x.UsesExchanges
+	}
+	return false
+}
+
 type Welcome struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -630,13 +775,16 @@ type Welcome struct {
 	// Handlers that run longer than this are reported with Started.
 	StartedAfterMs uint32 `protobuf:"varint,5,opt,name=started_after_ms,json=startedAfterMs,proto3" json:"started_after_ms,omitempty"`
 	ClusterId      string `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// True if the Hello has offered exchanges, and this node supports them. Otherwise send each message alone. Since
+	// 0.5.0.
+	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +796,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +809,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Welcome) GetSession() uint64 {
@@ -706,6 +854,13 @@ func (x *Welcome) GetClusterId() string {
 	return ""
 }
 
+func (x *Welcome) GetUsesExchanges() bool {
+	if x != nil {
+		return x.UsesExchanges
+	}
+	return false
+}
+
 // The total number of executions that the node may send on this stream, counted from the stream's start. The value is
 // cumulative, so a repeated message grants nothing twice.
 type Credit struct {
@@ -713,14 +868,17 @@ type Credit struct {
 	Total uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
 	// Withdraws unused credit: the stream's total is lowered to `total`. A batch that is in flight may still exceed it.
 	// Nodes of 0.1.0 keep the higher total.
-	Withdraw      bool `protobuf:"varint,2,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
+	Withdraw bool `protobuf:"varint,2,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
+	// How many executions, at the end of `total`, would have to wait for a slot. A node fills the free slots of all its
+	// workers before it lets any of them prefetch. Since 0.5.0.
+	Prefetch      uint32 `protobuf:"varint,3,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Credit) Reset() {
 	*x = Credit{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +890,7 @@ func (x *Credit) String() string {
 func (*Credit) ProtoMessage() {}
 
 func (x *Credit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +903,7 @@ func (x *Credit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credit.ProtoReflect.Descriptor instead.
 func (*Credit) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Credit) GetTotal() uint64 {
@@ -762,6 +920,13 @@ func (x *Credit) GetWithdraw() bool {
 	return false
 }
 
+func (x *Credit) GetPrefetch() uint32 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
+}
+
 // Executions leased in one step, in columns: item i of each column belongs to execution_ids[i].
 type LeaseBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -772,9 +937,10 @@ type LeaseBatch struct {
 	JobIds         []uint64 `protobuf:"fixed64,3,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
 	ScheduledForMs []int64  `protobuf:"varint,4,rep,packed,name=scheduled_for_ms,json=scheduledForMs,proto3" json:"scheduled_for_ms,omitempty"`
 	// The attempt numbers. Empty if all are 1.
-	Attempts []uint32   `protobuf:"varint,5,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`
-	Kinds    []*JobKind `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
-	// Indexes into `kinds`. Empty if all are 0.
+	Attempts []uint32 `protobuf:"varint,5,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`
+	// The batch's kinds, after the first `known_kinds`.
+	Kinds []*JobKind `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// Indexes into the batch's kinds. Empty if all are 0.
 	KindIndexes []uint32 `protobuf:"varint,7,rep,packed,name=kind_indexes,json=kindIndexes,proto3" json:"kind_indexes,omitempty"`
 	// Empty if no execution has a payload.
 	Payloads [][]byte `protobuf:"bytes,8,rep,name=payloads,proto3" json:"payloads,omitempty"`
@@ -787,14 +953,20 @@ type LeaseBatch struct {
 	// header.
 	Traces []*TraceContext `protobuf:"bytes,11,rep,name=traces,proto3" json:"traces,omitempty"`
 	// The last progress of earlier attempts, by execution id, for the executions that have any. Since 0.3.0.
-	Progress      map[uint64]*ProgressReport `protobuf:"bytes,12,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Progress map[uint64]*ProgressReport `protobuf:"bytes,12,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The batch's kinds are the first `known_kinds` kinds of the previous batch on this stream, followed by `kinds`. So
+	// each kind is usually sent once. Always 0 without Hello.uses_exchanges. Since 0.5.0.
+	KnownKinds uint32 `protobuf:"varint,13,opt,name=known_kinds,json=knownKinds,proto3" json:"known_kinds,omitempty"`
+	// Each execution's tenant. If it is empty, JobKind.tenant applies. Always empty without Hello.uses_exchanges. Since
+	// 0.5.0.
+	Tenants       []string `protobuf:"bytes,14,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
 	*x = LeaseBatch{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +978,7 @@ func (x *LeaseBatch) String() string {
 func (*LeaseBatch) ProtoMessage() {}
 
 func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +991,7 @@ func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseBatch.ProtoReflect.Descriptor instead.
 func (*LeaseBatch) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeaseBatch) GetToken() uint64 {
@@ -906,6 +1078,20 @@ func (x *LeaseBatch) GetProgress() map[uint64]*ProgressReport {
 	return nil
 }
 
+func (x *LeaseBatch) GetKnownKinds() uint32 {
+	if x != nil {
+		return x.KnownKinds
+	}
+	return 0
+}
+
+func (x *LeaseBatch) GetTenants() []string {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
 // The W3C trace context of the call that led to some executions of a batch.
 type TraceContext struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -921,7 +1107,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1119,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1132,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TraceContext) GetExecutionIds() []uint64 {
@@ -987,7 +1173,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1185,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1198,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Receipt) GetToken() uint64 {
@@ -1034,7 +1220,7 @@ type Upstreams struct {
 
 func (x *Upstreams) Reset() {
 	*x = Upstreams{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1232,7 @@ func (x *Upstreams) String() string {
 func (*Upstreams) ProtoMessage() {}
 
 func (x *Upstreams) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1245,7 @@ func (x *Upstreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstreams.ProtoReflect.Descriptor instead.
 func (*Upstreams) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Upstreams) GetExecutionId() uint64 {
@@ -1100,7 +1286,7 @@ type UpstreamExecution struct {
 
 func (x *UpstreamExecution) Reset() {
 	*x = UpstreamExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1298,7 @@ func (x *UpstreamExecution) String() string {
 func (*UpstreamExecution) ProtoMessage() {}
 
 func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1311,7 @@ func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamExecution.ProtoReflect.Descriptor instead.
 func (*UpstreamExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpstreamExecution) GetNode() string {
@@ -1187,7 +1373,7 @@ type JobKind struct {
 
 func (x *JobKind) Reset() {
 	*x = JobKind{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1385,7 @@ func (x *JobKind) String() string {
 func (*JobKind) ProtoMessage() {}
 
 func (x *JobKind) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1398,7 @@ func (x *JobKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobKind.ProtoReflect.Descriptor instead.
 func (*JobKind) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JobKind) GetNamespace() string {
@@ -1275,7 +1461,7 @@ type LeasedExecutions struct {
 
 func (x *LeasedExecutions) Reset() {
 	*x = LeasedExecutions{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1473,7 @@ func (x *LeasedExecutions) String() string {
 func (*LeasedExecutions) ProtoMessage() {}
 
 func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1486,7 @@ func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasedExecutions.ProtoReflect.Descriptor instead.
 func (*LeasedExecutions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LeasedExecutions) GetToken() uint64 {
@@ -1330,7 +1516,7 @@ type Started struct {
 
 func (x *Started) Reset() {
 	*x = Started{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1528,7 @@ func (x *Started) String() string {
 func (*Started) ProtoMessage() {}
 
 func (x *Started) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1541,7 @@ func (x *Started) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Started.ProtoReflect.Descriptor instead.
 func (*Started) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Started) GetLeases() []*LeasedExecutions {
@@ -1389,7 +1575,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1587,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1600,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -1449,7 +1635,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1647,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1660,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Renewed) GetSequence() uint64 {
@@ -1499,7 +1685,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1697,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1710,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Ack) GetSequence() uint64 {
@@ -1566,7 +1752,7 @@ type Completed struct {
 
 func (x *Completed) Reset() {
 	*x = Completed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1764,7 @@ func (x *Completed) String() string {
 func (*Completed) ProtoMessage() {}
 
 func (x *Completed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1777,7 @@ func (x *Completed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completed.ProtoReflect.Descriptor instead.
 func (*Completed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Completed) GetToken() uint64 {
@@ -1651,7 +1837,7 @@ type Fail struct {
 
 func (x *Fail) Reset() {
 	*x = Fail{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1849,7 @@ func (x *Fail) String() string {
 func (*Fail) ProtoMessage() {}
 
 func (x *Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1862,7 @@ func (x *Fail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fail.ProtoReflect.Descriptor instead.
 func (*Fail) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Fail) GetSequence() uint64 {
@@ -1734,7 +1920,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +1932,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +1945,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Failure) GetToken() uint64 {
@@ -1849,7 +2035,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +2047,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +2060,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Note) GetToken() uint64 {
@@ -1922,7 +2108,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2120,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2133,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -1997,7 +2183,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2195,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2208,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -2068,7 +2254,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2266,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2279,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -2136,7 +2322,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2334,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2347,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -2187,7 +2373,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2385,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2398,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -2235,7 +2421,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2433,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2446,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -2278,7 +2464,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2476,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2489,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 type SessionLost struct {
@@ -2315,7 +2501,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2327,7 +2513,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2340,7 +2526,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -2354,7 +2540,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\x90\x04\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xcc\x04\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -2366,8 +2552,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\arelease\x18\b \x01(\v2\x15.raftsched.v1.ReleaseH\x00R\arelease\x121\n" +
 	"\agoodbye\x18\t \x01(\v2\x15.raftsched.v1.GoodbyeH\x00R\agoodbye\x121\n" +
 	"\areceipt\x18\n" +
-	" \x01(\v2\x15.raftsched.v1.ReceiptH\x00R\areceiptB\t\n" +
-	"\amessage\"\xa9\x03\n" +
+	" \x01(\v2\x15.raftsched.v1.ReceiptH\x00R\areceipt\x12:\n" +
+	"\bexchange\x18\v \x01(\v2\x1c.raftsched.v1.WorkerExchangeH\x00R\bexchangeB\t\n" +
+	"\amessage\"\xe3\x03\n" +
 	"\rServerMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.raftsched.v1.WelcomeH\x00R\awelcome\x12;\n" +
 	"\vlease_batch\x18\x02 \x01(\v2\x18.raftsched.v1.LeaseBatchH\x00R\n" +
@@ -2376,8 +2563,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\arenewed\x18\x04 \x01(\v2\x15.raftsched.v1.RenewedH\x00R\arenewed\x12J\n" +
 	"\x10cancel_execution\x18\x05 \x01(\v2\x1d.raftsched.v1.CancelExecutionH\x00R\x0fcancelExecution\x12+\n" +
 	"\x05drain\x18\x06 \x01(\v2\x13.raftsched.v1.DrainH\x00R\x05drain\x12>\n" +
-	"\fsession_lost\x18\a \x01(\v2\x19.raftsched.v1.SessionLostH\x00R\vsessionLostB\t\n" +
-	"\amessage\"\xb3\x01\n" +
+	"\fsession_lost\x18\a \x01(\v2\x19.raftsched.v1.SessionLostH\x00R\vsessionLost\x128\n" +
+	"\bexchange\x18\b \x01(\v2\x1a.raftsched.v1.NodeExchangeH\x00R\bexchangeB\t\n" +
+	"\amessage\"I\n" +
+	"\x0eWorkerExchange\x127\n" +
+	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.WorkerMessageR\bmessages\"h\n" +
+	"\fNodeExchange\x127\n" +
+	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
+	"\vinterval_ms\x18\x02 \x01(\rR\n" +
+	"intervalMs\"\xda\x01\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -2385,7 +2579,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bhandlers\x18\x05 \x03(\tR\bhandlers\x12%\n" +
-	"\x0esends_receipts\x18\x06 \x01(\bR\rsendsReceipts\"\xda\x01\n" +
+	"\x0esends_receipts\x18\x06 \x01(\bR\rsendsReceipts\x12%\n" +
+	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\"\x81\x02\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12$\n" +
@@ -2393,10 +2588,12 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x15heartbeat_interval_ms\x18\x04 \x01(\rR\x13heartbeatIntervalMs\x12(\n" +
 	"\x10started_after_ms\x18\x05 \x01(\rR\x0estartedAfterMs\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x06 \x01(\tR\tclusterId\":\n" +
+	"cluster_id\x18\x06 \x01(\tR\tclusterId\x12%\n" +
+	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\"V\n" +
 	"\x06Credit\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1a\n" +
-	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\"\xc1\x04\n" +
+	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\x12\x1a\n" +
+	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xfc\x04\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -2411,7 +2608,10 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\rwants_receipt\x18\n" +
 	" \x01(\bR\fwantsReceipt\x122\n" +
 	"\x06traces\x18\v \x03(\v2\x1a.raftsched.v1.TraceContextR\x06traces\x12B\n" +
-	"\bprogress\x18\f \x03(\v2&.raftsched.v1.LeaseBatch.ProgressEntryR\bprogress\x1aY\n" +
+	"\bprogress\x18\f \x03(\v2&.raftsched.v1.LeaseBatch.ProgressEntryR\bprogress\x12\x1f\n" +
+	"\vknown_kinds\x18\r \x01(\rR\n" +
+	"knownKinds\x12\x18\n" +
+	"\atenants\x18\x0e \x03(\tR\atenants\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\"\x8e\x01\n" +
@@ -2552,84 +2752,90 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(CancelReason)(0),         // 1: raftsched.v1.CancelReason
 	(*WorkerMessage)(nil),     // 2: raftsched.v1.WorkerMessage
 	(*ServerMessage)(nil),     // 3: raftsched.v1.ServerMessage
-	(*Hello)(nil),             // 4: raftsched.v1.Hello
-	(*Welcome)(nil),           // 5: raftsched.v1.Welcome
-	(*Credit)(nil),            // 6: raftsched.v1.Credit
-	(*LeaseBatch)(nil),        // 7: raftsched.v1.LeaseBatch
-	(*TraceContext)(nil),      // 8: raftsched.v1.TraceContext
-	(*Receipt)(nil),           // 9: raftsched.v1.Receipt
-	(*Upstreams)(nil),         // 10: raftsched.v1.Upstreams
-	(*UpstreamExecution)(nil), // 11: raftsched.v1.UpstreamExecution
-	(*JobKind)(nil),           // 12: raftsched.v1.JobKind
-	(*LeasedExecutions)(nil),  // 13: raftsched.v1.LeasedExecutions
-	(*Started)(nil),           // 14: raftsched.v1.Started
-	(*Heartbeat)(nil),         // 15: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 16: raftsched.v1.Renewed
-	(*Ack)(nil),               // 17: raftsched.v1.Ack
-	(*Completed)(nil),         // 18: raftsched.v1.Completed
-	(*Fail)(nil),              // 19: raftsched.v1.Fail
-	(*Failure)(nil),           // 20: raftsched.v1.Failure
-	(*Note)(nil),              // 21: raftsched.v1.Note
-	(*ProgressReport)(nil),    // 22: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 23: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 24: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 25: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 26: raftsched.v1.Release
-	(*Goodbye)(nil),           // 27: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 28: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 29: raftsched.v1.SessionLost
-	nil,                       // 30: raftsched.v1.LeaseBatch.ProgressEntry
-	(ResultEncoding)(0),       // 31: raftsched.v1.ResultEncoding
+	(*WorkerExchange)(nil),    // 4: raftsched.v1.WorkerExchange
+	(*NodeExchange)(nil),      // 5: raftsched.v1.NodeExchange
+	(*Hello)(nil),             // 6: raftsched.v1.Hello
+	(*Welcome)(nil),           // 7: raftsched.v1.Welcome
+	(*Credit)(nil),            // 8: raftsched.v1.Credit
+	(*LeaseBatch)(nil),        // 9: raftsched.v1.LeaseBatch
+	(*TraceContext)(nil),      // 10: raftsched.v1.TraceContext
+	(*Receipt)(nil),           // 11: raftsched.v1.Receipt
+	(*Upstreams)(nil),         // 12: raftsched.v1.Upstreams
+	(*UpstreamExecution)(nil), // 13: raftsched.v1.UpstreamExecution
+	(*JobKind)(nil),           // 14: raftsched.v1.JobKind
+	(*LeasedExecutions)(nil),  // 15: raftsched.v1.LeasedExecutions
+	(*Started)(nil),           // 16: raftsched.v1.Started
+	(*Heartbeat)(nil),         // 17: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 18: raftsched.v1.Renewed
+	(*Ack)(nil),               // 19: raftsched.v1.Ack
+	(*Completed)(nil),         // 20: raftsched.v1.Completed
+	(*Fail)(nil),              // 21: raftsched.v1.Fail
+	(*Failure)(nil),           // 22: raftsched.v1.Failure
+	(*Note)(nil),              // 23: raftsched.v1.Note
+	(*ProgressReport)(nil),    // 24: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 25: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 26: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 27: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 28: raftsched.v1.Release
+	(*Goodbye)(nil),           // 29: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 30: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 31: raftsched.v1.SessionLost
+	nil,                       // 32: raftsched.v1.LeaseBatch.ProgressEntry
+	(ResultEncoding)(0),       // 33: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
-	4,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
-	6,  // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
-	14, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	15, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	17, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	19, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	25, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	26, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	27, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
-	9,  // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
-	5,  // 10: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
-	7,  // 11: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	23, // 12: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	16, // 13: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	24, // 14: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	28, // 15: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	29, // 16: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
-	12, // 17: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
-	10, // 18: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
-	8,  // 19: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	30, // 20: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	11, // 21: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	11, // 22: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 23: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	13, // 24: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	18, // 25: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	21, // 26: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	31, // 27: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	20, // 28: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	21, // 29: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	22, // 30: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	13, // 31: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 32: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	13, // 33: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	22, // 34: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 35: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 36: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	36, // [36:37] is the sub-list for method output_type
-	35, // [35:36] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	6,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
+	8,  // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
+	16, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
+	17, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	19, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	21, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	27, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	28, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	29, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	11, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
+	4,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
+	7,  // 11: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
+	9,  // 12: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
+	25, // 13: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	18, // 14: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	26, // 15: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	30, // 16: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	31, // 17: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	5,  // 18: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
+	2,  // 19: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
+	3,  // 20: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
+	14, // 21: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
+	12, // 22: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
+	10, // 23: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
+	32, // 24: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	13, // 25: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	13, // 26: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 27: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	15, // 28: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	20, // 29: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	23, // 30: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	33, // 31: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	22, // 32: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	23, // 33: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	24, // 34: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	15, // 35: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 36: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	15, // 37: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	24, // 38: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 39: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 40: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	40, // [40:41] is the sub-list for method output_type
+	39, // [39:40] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -2649,6 +2855,7 @@ func file_raftsched_v1_worker_proto_init() {
 		(*WorkerMessage_Release)(nil),
 		(*WorkerMessage_Goodbye)(nil),
 		(*WorkerMessage_Receipt)(nil),
+		(*WorkerMessage_Exchange)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
@@ -2658,6 +2865,7 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_CancelExecution)(nil),
 		(*ServerMessage_Drain)(nil),
 		(*ServerMessage_SessionLost)(nil),
+		(*ServerMessage_Exchange)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2665,7 +2873,7 @@ func file_raftsched_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,9 +27,9 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-// opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-// that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-// acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+// opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+// Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+// too; further streams keep the session alive when a node fails.
 type WorkerServiceClient interface {
 	Connect(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WorkerMessage, ServerMessage], error)
 }
@@ -60,9 +60,9 @@ type WorkerService_ConnectClient = grpc.BidiStreamingClient[WorkerMessage, Serve
 // for forward compatibility.
 //
 // Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-// opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-// that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-// acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+// opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+// Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+// too; further streams keep the session alive when a node fails.
 type WorkerServiceServer interface {
 	Connect(grpc.BidiStreamingServer[WorkerMessage, ServerMessage]) error
 	mustEmbedUnimplementedWorkerServiceServer()

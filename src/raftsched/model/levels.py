@@ -13,13 +13,14 @@ LEVEL_1 = 1
 LEVEL_2 = 2
 LEVEL_3 = 3
 LEVEL_4 = 4
+LEVEL_5 = 5
 
 # The first release that supports each level.
-RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_4: "0.4.0"}
+RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_4: "0.4.0", LEVEL_5: "0.5.0"}
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_4
+HIGHEST = LEVEL_5
 
 
 def require(needed: int, current: int, *, field: str) -> None:

@@ -27,9 +27,9 @@ if _version_not_supported:
 
 class WorkerServiceStub(object):
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     def __init__(self, channel):
@@ -47,9 +47,9 @@ class WorkerServiceStub(object):
 
 class WorkerServiceServicer(object):
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     def Connect(self, request_iterator, context):
@@ -76,9 +76,9 @@ def add_WorkerServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class WorkerService(object):
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     @staticmethod

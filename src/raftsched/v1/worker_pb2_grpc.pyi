@@ -28,9 +28,9 @@ GRPC_VERSION: str
 
 class WorkerServiceStub:
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     @_typing.overload
@@ -42,9 +42,9 @@ class WorkerServiceStub:
 @_typing.type_check_only
 class WorkerServiceAsyncStub(WorkerServiceStub):
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -52,9 +52,9 @@ class WorkerServiceAsyncStub(WorkerServiceStub):
 
 class WorkerServiceServicer(metaclass=_abc_1.ABCMeta):
     """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
-    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
-    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
-    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
+    opens one stream to every node that it can reach, all in one session, and works through one of them, its home.
+    Leases belong to the session, not to a stream, so the worker may acknowledge through any node. A single stream works
+    too; further streams keep the session alive when a node fails.
     """
 
     @_abc_1.abstractmethod

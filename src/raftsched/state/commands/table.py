@@ -173,6 +173,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "retry_now": apply_retry_now,
         "reclaim": retention.apply_reclaim,
     },
+    levels.LEVEL_5: {},
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
