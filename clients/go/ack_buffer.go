@@ -9,19 +9,28 @@ import (
 
 const (
 	// A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream.
-	reportBytes    = 32 << 10
-	maxReports     = 1000
-	maxUnconfirmed = 8
-	confirmTimeout = 6 * time.Second
-	retryPause     = 100 * time.Millisecond
+	reportBytes         = 32 << 10
+	maxReports          = 1000
+	maxUnconfirmed      = 16
+	maxUnconfirmedBytes = 8 * reportBytes
+	confirmTimeout      = 6 * time.Second
+	retryPause          = 100 * time.Millisecond
+	// An outcome should reach the cluster at least this long before its run timeout ends.
+	deadlineMargin = 250 * time.Millisecond
 )
 
 // ackBuffer holds the reports that have yet to be sent. Sent reports stay in stream.unconfirmed until a node confirms
 // them, and return to the buffer if it does not.
 type ackBuffer struct {
-	unsent   []*report
-	sequence uint64
-	// pausedUntil is the uptime before which nothing is sent, because a node has asked for a retry.
+	// unsent goes through the home. resends goes through the stream after failedOver, which has not confirmed them.
+	unsent, resends reportQueue
+	failedOver      *stream
+	// reportAt is the uptime of the home's next routine exchange, as of the loop's last step.
+	reportAt time.Duration
+	// confirmTime is the smoothed time from a report to its Confirm.
+	confirmTime time.Duration
+	sequence    uint64
+	// pausedUntil is the uptime before which no report is sent, because a node has asked for a retry.
 	pausedUntil time.Duration
 }
 
@@ -34,13 +43,52 @@ type report struct {
 	progress *pb.ProgressReport
 }
 
-type sentReports struct {
+func (r *report) bytes() int {
+	return len(r.result.bytes) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
+}
+
+type reportQueue struct {
 	reports []*report
-	sent    time.Duration
+	bytes   int
+	// deadline is the earliest end of a run timeout among the outcomes since the queue was last empty, or zero.
+	deadline time.Time
+}
+
+func (q *reportQueue) push(r *report) {
+	q.reports, q.bytes = append(q.reports, r), q.bytes+r.bytes()
+	if end := r.lease.deadline; !end.IsZero() && !r.ended.IsZero() && (q.deadline.IsZero() || end.Before(q.deadline)) {
+		q.deadline = end
+	}
+}
+
+// take removes the reports for one exchange: successes and progress for its Ack, and failures for its Fail.
+func (q *reportQueue) take() (acks, failures []*report) {
+	count, bytes := 0, 0
+	acks = make([]*report, 0, min(len(q.reports), maxReports))
+	for ; count < min(len(q.reports), maxReports) && bytes < reportBytes; count++ {
+		r := q.reports[count]
+		if bytes += r.bytes(); r.failure == nil {
+			acks = append(acks, r)
+		} else {
+			failures = append(failures, r)
+		}
+	}
+	if q.reports, q.bytes = slices.Delete(q.reports, 0, count), q.bytes-bytes; len(q.reports) == 0 {
+		q.deadline = time.Time{}
+	}
+	return acks, failures
+}
+
+type sentReports struct {
+	sequence uint64
+	reports  []*report
+	bytes    int
+	sent     time.Duration
 }
 
 func (s *session) allConfirmed() bool {
-	return len(s.unsent) == 0 && !slices.ContainsFunc(s.streams, func(st *stream) bool { return len(st.unconfirmed) > 0 })
+	return len(s.unsent.reports)+len(s.resends.reports) == 0 &&
+		!slices.ContainsFunc(s.streams, func(st *stream) bool { return len(st.unconfirmed) > 0 })
 }
 
 // logUnconfirmed is called when a session ends, and its reports are given up.
@@ -56,39 +104,61 @@ func (s *session) logUnconfirmed() {
 	}
 }
 
-func (s *session) sendReports() {
-	for full := 0; len(s.unsent) > 0 && full < len(s.streams) && uptime() >= s.pausedUntil; {
-		stream := s.nextStream(&s.reportCursor)
-		if stream == nil || len(stream.unconfirmed) >= maxUnconfirmed {
-			full++
-			continue
-		}
-		reports := s.takeReports()
-		s.sequence++
-		stream.unconfirmed[s.sequence] = sentReports{reports, uptime()}
-		stream.send(reportMessage(s.sequence, reports))
+func (st *stream) takesReports() bool {
+	bytes := 0
+	for _, message := range st.unconfirmed {
+		bytes += message.bytes
+	}
+	return len(st.unconfirmed) < maxUnconfirmed && bytes < maxUnconfirmedBytes
+}
+
+// reportsAreUrgent reports whether the unsent reports fill a message, or would miss a run timeout by waiting for the
+// uptime routineAt.
+func (s *session) reportsAreUrgent(routineAt time.Duration) bool {
+	q := &s.unsent
+	return len(q.reports) >= maxReports || q.bytes >= reportBytes ||
+		!q.deadline.IsZero() && uptime()+time.Until(q.deadline)-2*s.confirmTime-deadlineMargin < routineAt
+}
+
+// wakeForReports is called when a handler has returned. In a paced worker, the timer is usually set already.
+func (s *session) wakeForReports() {
+	if s.draining || s.reportsAreUrgent(s.reportAt) {
+		s.wakeBy(0)
+	} else {
+		s.wakeBy(s.reportAt)
 	}
 }
 
-// takeReports removes the reports for one message from the buffer. A Fail message carries only failures, and an Ack
-// message only successes and progress. The oldest report decides which kind is taken.
-func (s *session) takeReports() (taken []*report) {
-	failures, bytes := s.unsent[0].failure != nil, 0
-	s.unsent = slices.DeleteFunc(s.unsent, func(r *report) bool {
-		if (r.failure != nil) != failures || bytes >= reportBytes || len(taken) == maxReports {
-			return false
+// addReports moves reports from the queue into the stream's exchange. If they need several exchanges, it sends all but
+// the last.
+func (s *session) addReports(st *stream, queue *reportQueue, now time.Duration) {
+	for len(queue.reports) > 0 && st.takesReports() && s.reached(s.pausedUntil, now) {
+		if st.hasReports {
+			st.sendParts()
 		}
-		bytes += len(r.result.bytes) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
-		taken = append(taken, r)
-		return true
-	})
-	return taken
+		acks, failures := queue.take()
+		for _, reports := range [][]*report{acks, failures} {
+			if len(reports) > 0 {
+				bytes := 0
+				for _, r := range reports {
+					bytes += r.bytes()
+				}
+				s.sequence++
+				st.unconfirmed = append(st.unconfirmed, sentReports{s.sequence, reports, bytes, now})
+				st.add(reportMessage(s.sequence, reports))
+			}
+		}
+		st.hasReports = true
+		s.wakeBy(now + probeAfter)
+	}
 }
 
 func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 	var notes []*pb.Note
 	var failures []*pb.Failure
 	var completed []*pb.Completed
+	// An empty string is a value too, so the encodings decide whether the columns of results are needed.
+	hasResults := slices.ContainsFunc(reports, func(r *report) bool { return r.result.encoding != unspecified })
 	byToken := map[uint64]*pb.Completed{}
 	for _, r := range reports {
 		l := r.lease
@@ -98,13 +168,17 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 		if r.failure != nil {
 			failures = append(failures, r.failure)
 		} else if !r.ended.IsZero() {
-			if byToken[l.Token] == nil {
-				byToken[l.Token] = &pb.Completed{Token: l.Token}
-				completed = append(completed, byToken[l.Token])
-			}
 			c := byToken[l.Token]
-			c.ExecutionIds, c.Results = append(c.ExecutionIds, l.ID), append(c.Results, r.result.bytes)
-			c.ResultEncodings = append(c.ResultEncodings, r.result.encoding)
+			if c == nil {
+				size := min(len(reports), 32)
+				c = &pb.Completed{Token: l.Token, ExecutionIds: make([]uint64, 0, size)}
+				c.StartedMs, c.EndedMs = make([]int64, 0, size), make([]int64, 0, size)
+				byToken[l.Token], completed = c, append(completed, c)
+			}
+			c.ExecutionIds = append(c.ExecutionIds, l.ID)
+			if hasResults {
+				c.Results, c.ResultEncodings = append(c.Results, r.result.bytes), append(c.ResultEncodings, r.result.encoding)
+			}
 			c.StartedMs, c.EndedMs = append(c.StartedMs, l.began.UnixMilli()), append(c.EndedMs, r.ended.UnixMilli())
 		}
 	}
@@ -112,8 +186,7 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 		return &pb.WorkerMessage{Message: &pb.WorkerMessage_Fail{Fail: &pb.Fail{Sequence: sequence, Failures: failures, Notes: notes}}}
 	}
 	for _, c := range completed {
-		// An empty string is a value too, so the encodings decide whether the columns are needed.
-		if slices.Max(c.ResultEncodings) == unspecified {
+		if hasResults && slices.Max(c.ResultEncodings) == unspecified {
 			c.Results, c.ResultEncodings = nil, nil
 		}
 	}
@@ -121,28 +194,33 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 }
 
 func (s *session) onConfirm(st *stream, confirm *pb.Confirm) {
-	reports := st.unconfirmed[confirm.Sequence].reports
-	delete(st.unconfirmed, confirm.Sequence)
-	if confirm.Retry {
-		s.unsent, s.pausedUntil = slices.Concat(reports, s.unsent), uptime()+retryPause
+	i := slices.IndexFunc(st.unconfirmed, func(sent sentReports) bool { return sent.sequence == confirm.Sequence })
+	if i < 0 {
 		return
 	}
+	now, message := uptime(), st.unconfirmed[i]
+	if confirm.Retry {
+		s.requeueReports(st, i)
+		s.pausedUntil = now + retryPause
+		s.probe(st, now)
+		return
+	}
+	st.unconfirmed = slices.Delete(st.unconfirmed, i, i+1)
+	s.confirmTime += (min(now-message.sent, longestConfirmWait) - s.confirmTime) / 4
 	if stale := confirm.StaleExecutionIds; len(stale) > 0 {
 		s.Logger.Warn("outcomes were dropped, because their leases had ended", "count", len(stale), "execution", stale[0])
 	}
-	for _, r := range reports {
+	for _, r := range message.reports {
 		if !r.ended.IsZero() {
 			s.forget(r.lease)
 		}
 	}
 }
 
-// requeueReports returns unconfirmed reports to the ack buffer, if they were sent on the stream at or before sentUntil.
-func (s *session) requeueReports(st *stream, sentUntil time.Duration) {
-	for sequence, message := range st.unconfirmed {
-		if message.sent <= sentUntil {
-			delete(st.unconfirmed, sequence)
-			s.unsent = slices.Concat(message.reports, s.unsent)
-		}
+// requeueReports returns the stream's unconfirmed message i to the ack buffer, to be sent through another node.
+func (s *session) requeueReports(st *stream, i int) {
+	for _, r := range st.unconfirmed[i].reports {
+		s.resends.push(r)
 	}
+	st.unconfirmed, s.failedOver = slices.Delete(st.unconfirmed, i, i+1), st
 }

@@ -31,17 +31,26 @@ func (s *session) take(wasSpare bool) *lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spare = s.spare && !wasSpare
-	for len(s.waiting) > 0 && s.running < s.Concurrency && !s.draining && s.valid() {
-		l, now := s.waiting[0], time.Now()
-		if l.overdue(now) {
+	for len(s.waiting) > 0 && s.running < s.Concurrency && !s.draining {
+		l, now := s.waiting[0], uptime()
+		if !s.valid(now) {
+			break
+		}
+		if now > l.startBy {
 			s.endPrefetch()
+			s.wakeBy(now)
 			break
 		}
 		s.waiting[0], s.waiting = nil, s.waiting[1:]
 		if !l.ended {
-			l.began = now
+			l.began, s.lastBegun = time.Now(), now
 			l.ctx, l.stop = context.WithCancelCause(s.base)
-			s.running++
+			if s.running++; s.running == s.Concurrency {
+				s.checkBy(now + s.stats.stallTime())
+			}
+			if !l.deadline.IsZero() {
+				s.checkBy(now + l.deadline.Sub(l.began))
+			}
 			s.startWaiting()
 			return l
 		}
@@ -69,14 +78,16 @@ func (s *session) run(l *lease) {
 // onReturn reports what a handler has returned, calls OnError if the attempt has failed, and frees the slot.
 func (s *session) onReturn(l *lease, result encoded, err error) {
 	l.stop(nil)
+	busy := time.Since(l.began)
 	free := func() {
 		s.running--
 		delete(s.lingering, l)
-		s.pace.record(time.Since(l.began), len(l.payload))
+		s.stats.record(busy, len(l.payload))
 	}
 	var failed error
-	s.change(func() {
+	s.locked(func() {
 		s.finish(l, result, err)
+		s.wakeForReports()
 		if l.failed == nil || s.OnError == nil {
 			free()
 		} else {
@@ -84,7 +95,11 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 		}
 	})
 	if failed != nil {
-		defer s.change(free)
+		defer s.locked(func() {
+			busy = time.Since(l.began)
+			free()
+			s.wakeForReports()
+		})
 		s.callOnError(s.base, l.Execution, failed)
 	}
 }
@@ -116,7 +131,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 			s.noteFailure(l, err)
 		}
 	}
-	s.unsent = append(s.unsent, outcome)
+	s.unsent.push(outcome)
 }
 
 func (s *session) noteFailure(l *lease, err error) {

@@ -1,107 +1,77 @@
 package raftsched
 
 import (
-	"slices"
 	"time"
 
 	pb "raftsched/raftschedv1"
 )
 
-const (
-	// The pace of the handlers is measured over this many ticks.
-	paceTicks = 10
-	// Below this number of handlers in that time, leases are too few for their cost to matter.
-	minHandlersForPrefetch = 32
-	// The worker prefetches at most this many executions for each handler that has returned in that time.
-	prefetchGrowth = 16
-	// It prefetches no more than its slots can finish in prefetchTime, and releases what has waited for longestWait.
-	prefetchTime     = 100 * time.Millisecond
-	longestWait      = time.Second
-	maxPrefetch      = 6000
-	maxPrefetchBytes = 32 << 20
-	// Waiting may use up one part in this many of a run timeout, which counts from the lease (rule W36).
-	runTimeoutParts = 10
-)
+// credit is an amount of unused credit. Of its total, slots have a free slot each, and the rest is prefetch.
+type credit struct{ total, slots int }
 
-// pace measures the handlers that have returned lately, with one sample per tick, newest first. It decides how many
-// executions the worker prefetches beyond its slots: for short handlers, a lease costs much more than an execution.
-type pace [paceTicks]paceSample
-
-type paceSample struct {
-	handlers, payloadBytes int
-	busy                   time.Duration
-}
-
-func (p *pace) record(busy time.Duration, payloadBytes int) {
-	p[0].handlers++
-	p[0].payloadBytes += payloadBytes
-	p[0].busy += busy
-}
-
-func (p *pace) advance() {
-	copy(p[1:], p[:])
-	p[0] = paceSample{}
-}
-
-func (p *pace) prefetch(slots int) int {
-	var sum paceSample
-	for _, sample := range p {
-		sum = paceSample{sum.handlers + sample.handlers, sum.payloadBytes + sample.payloadBytes, sum.busy + sample.busy}
+// planCredit sets the credit that each stream should have. The home gets one execution for each free slot, plus the
+// prefetch. While the home is quiet, each other stream gets one of the free slots, so that a lone job starts on the
+// node that has created it (rule W46).
+func (s *session) planCredit(home *stream, now time.Duration) {
+	cover := (home.interval + 2*s.confirmTime) * 5 / 4
+	prefetch, tolerated := s.stats.prefetch(max(0, s.Concurrency-s.longRunning), cover, s.shortestWait)
+	if !home.takesReports() || len(s.resends.reports) > 0 {
+		// Outcomes must not pile up faster than the cluster confirms them.
+		prefetch = max(0, prefetch-len(s.unsent.reports)-len(s.resends.reports))
 	}
-	if sum.handlers < minHandlersForPrefetch {
-		return 0
+	free, valid := s.Concurrency-s.running-len(s.waiting), s.valid(now)
+	if s.draining {
+		free, prefetch, tolerated = 0, 0, 0
 	}
-	perSlot := int(prefetchTime / max(sum.busy/time.Duration(sum.handlers), time.Microsecond))
-	fitting := maxPrefetchBytes / max(sum.payloadBytes/sum.handlers, 1)
-	return min(prefetchGrowth*sum.handlers, perSlot*min(slots, maxPrefetch), fitting, maxPrefetch)
-}
-
-// checkPace ends prefetching when the handlers turn slow.
-func (s *session) checkPace() {
-	now := time.Now()
-	stalled := s.running >= s.Concurrency && s.pace[0].handlers+s.pace[1].handlers == 0
-	if stalled || slices.ContainsFunc(s.waiting, func(l *lease) bool { return l.overdue(now) }) {
-		s.endPrefetch()
-	}
-	s.pace.advance()
-}
-
-// endPrefetch releases the waiting executions to other workers, and resets the pace.
-func (s *session) endPrefetch() {
-	s.releaseWaiting()
-	s.pace = pace{}
-}
-
-// sendCredit requests one execution for each free slot, plus the prefetch.
-func (s *session) sendCredit() {
-	prefetch := max(0, s.pace.prefetch(s.Concurrency)-len(s.unsent))
-	wanted, outstanding := s.Concurrency+prefetch-s.running-len(s.waiting), 0
-	var usable []*stream
-	for _, stream := range s.streams {
-		if stream.usable() {
-			outstanding += stream.credit()
-			usable = append(usable, stream)
+	unassigned := free + tolerated
+	for _, st := range s.streams {
+		if st.usable() {
+			unassigned -= st.credit.total
 		}
 	}
-	// The estimate fluctuates, so a surplus of up to the prefetch itself is not withdrawn.
-	if s.draining || outstanding > wanted+prefetch {
-		outstanding = 0
-		for _, stream := range usable {
-			stream.granted = stream.received
+	for _, st := range s.streams {
+		st.planned = credit{}
+		if st == home || !st.usable() || !st.usesExchanges {
+			continue
+		}
+		keeps := st.credit.total == 1 && free+tolerated > 1
+		gets := home.interval == 0 && free > 1 && valid
+		if gets && st.credit.total == 0 {
+			// A short job soon returns its slot, which saves withdrawing one from the home.
+			if unassigned--; unassigned < 0 && now < st.lastBatch+checkInterval {
+				s.wakeBy(st.lastBatch + checkInterval)
+				continue
+			}
+		}
+		if keeps || gets {
+			st.planned = credit{1, 1}
+			free--
 		}
 	}
-	if len(usable) > 0 && !s.draining && s.valid() {
-		// Each grant returns as one lease, so the prefetch is granted in a few large parts.
-		grant := max(1, prefetch/max(len(usable), 3))
-		for ; outstanding+grant <= wanted; outstanding += grant {
-			slices.MinFunc(usable, func(a, b *stream) int { return a.credit() - b.credit() }).granted += grant
-		}
+	total := home.credit.total
+	if total > free+tolerated || valid && total < free+prefetch {
+		total = max(0, free+prefetch)
 	}
-	for _, stream := range usable {
-		if stream.granted != stream.announced {
-			credit := &pb.Credit{Total: uint64(stream.granted), Withdraw: stream.granted < stream.announced}
-			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Credit{Credit: credit}})
-			stream.announced = stream.granted
+	home.planned = credit{total, min(total, max(0, free))}
+}
+
+func (st *stream) creditChanged() bool {
+	return st.planned.total != st.credit.total || st.usesExchanges && st.planned.slots > st.credit.slots
+}
+
+func (st *stream) addCredit() {
+	if st.creditChanged() {
+		message := &pb.Credit{Total: uint64(st.received + st.planned.total), Withdraw: st.planned.total < st.credit.total}
+		if st.usesExchanges {
+			message.Prefetch = uint32(st.planned.total - st.planned.slots)
 		}
+		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Credit{Credit: message}})
+		st.credit = st.planned
 	}
+}
+
+// useCredit counts executions that have arrived. They exceed the credit if a withdrawal came too late.
+func (st *stream) useCredit(count int) {
+	st.received += count
+	st.credit = credit{max(0, st.credit.total-count), max(0, st.credit.slots-count)}
 }

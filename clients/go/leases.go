@@ -1,7 +1,9 @@
 package raftsched
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -15,6 +17,8 @@ const (
 	// LeaseBatch can no longer arrive.
 	declinedFor         = 5 * time.Minute
 	unknownHandlerDelay = 5 * time.Second
+	// Handlers that began within this time share one Started message, with one start time.
+	startedPrecision = 50 * time.Millisecond
 )
 
 // leases holds a session's executions, from their arrival until the cluster has confirmed their outcome.
@@ -25,6 +29,17 @@ type leases struct {
 	waiting []*lease
 	// running counts the handlers that have not returned, including those whose lease has ended.
 	running int
+	// longRunning counts the handlers that had run for longestWait at the last check. Their slots get no prefetch.
+	longRunning int
+	// lastBegun is the uptime at which the latest handler began.
+	lastBegun time.Duration
+	// shortestWait is the shortest time that a recent lease was allowed to wait for a slot. That lease arrived at the
+	// uptime shortestWaitAt.
+	shortestWait, shortestWaitAt time.Duration
+	// unannounced lists the leases that were due for a Started message at the last check.
+	unannounced []*lease
+	// hasReleases means that a batch has a Release message to send.
+	hasReleases bool
 	// spare means that a runner has been started, and has yet to look for a lease.
 	spare bool
 	// declined holds the leases that were cancelled before their handlers started, each with the uptime of the cancel.
@@ -43,13 +58,15 @@ type batch struct {
 	releasedOver *stream
 }
 
+func (b *batch) hasRelease() bool { return len(b.released) > 0 && b.releasedOver == nil }
+
 type lease struct {
 	*Execution
 	payload []byte
 	// deadline is the end of the run timeout, or zero if the job has none.
 	deadline time.Time
-	// startBy is the time after which the lease is released instead of started. It is zero if a slot was free for it.
-	startBy time.Time
+	// startBy is the uptime after which the lease is released instead of started: never, if a slot was free for it.
+	startBy time.Duration
 	// began, ctx and stop are set when the handler starts.
 	ctx   context.Context
 	began time.Time
@@ -69,19 +86,22 @@ type lease struct {
 
 func (l *lease) timedOut() bool { return !l.deadline.IsZero() && !time.Now().Before(l.deadline) }
 
-func (l *lease) overdue(now time.Time) bool { return !l.startBy.IsZero() && now.After(l.startBy) }
-
 func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
-	if message.WantsReceipt {
-		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Receipt{Receipt: &pb.Receipt{Token: message.Token}}})
+	if int(message.KnownKinds) > len(st.kinds) {
+		st.cancel(errors.New("the node refers to job kinds that it has not sent"))
+		return
 	}
-	st.received += len(message.ExecutionIds)
-	st.granted, st.announced = max(st.granted, st.received), max(st.announced, st.received)
+	st.kinds = append(st.kinds[:message.KnownKinds], message.Kinds...)
+	if message.WantsReceipt {
+		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Receipt{Receipt: &pb.Receipt{Token: message.Token}}})
+	}
+	st.useCredit(len(message.ExecutionIds))
 	upstreams := map[uint64][]*pb.UpstreamExecution{}
 	for _, entry := range message.Upstreams {
 		upstreams[entry.ExecutionId] = slices.Concat(entry.Executions, entry.Others)
 	}
-	now := time.Now()
+	arrived, now := time.Now(), uptime()
+	st.lastBatch = now
 	for i, id := range message.ExecutionIds {
 		if earlier := s.byID[id]; earlier != nil {
 			if earlier.Token >= message.Token {
@@ -94,8 +114,8 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			s.release(message.Token, id)
 			continue
 		}
-		kind := message.Kinds[column(message.KindIndexes, i, 0)]
-		l := &lease{payload: column(message.Payloads, i, nil), Execution: &Execution{
+		kind := st.kinds[column(message.KindIndexes, i, 0)]
+		l := &lease{startBy: never, payload: column(message.Payloads, i, nil), Execution: &Execution{
 			ID:           id,
 			JobID:        message.JobIds[i],
 			ScheduledFor: time.UnixMilli(message.ScheduledForMs[i]).UTC(),
@@ -105,7 +125,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			Handler:      kind.Handler,
 			Namespace:    kind.Namespace,
 			Queue:        kind.Queue,
-			Tenant:       kind.Tenant,
+			Tenant:       column(message.Tenants, i, kind.Tenant),
 			ContentType:  kind.ContentType,
 			Upstreams:    upstreams[id],
 			LastProgress: message.Progress[id].GetValue(),
@@ -114,15 +134,20 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 		}}
 		wait := longestWait
 		if timeout := time.Duration(kind.RunTimeoutMs) * time.Millisecond; timeout > 0 {
-			l.deadline, wait = now.Add(timeout), min(wait, timeout/runTimeoutParts)
+			l.deadline, wait = arrived.Add(timeout), min(wait, timeout/runTimeoutParts)
 		}
 		if s.running+len(s.waiting) >= s.Concurrency {
-			l.startBy = now.Add(wait)
+			l.startBy = now + wait
+			s.checkBy(min(l.startBy, now+s.stats.stallTime()))
+		}
+		if wait <= s.shortestWait || s.shortestWait == 0 || now > s.shortestWaitAt+halfLife {
+			s.shortestWait, s.shortestWaitAt = wait, now
 		}
 		s.batch(l.Token).held++
 		s.byID[id] = l
 		s.waiting = append(s.waiting, l)
 	}
+	s.keepChecking(now)
 	s.startWaiting()
 }
 
@@ -178,23 +203,30 @@ func (s *session) dropLeases(cause error) (dropped bool) {
 func (s *session) forget(l *lease) {
 	if s.byID[l.ID] == l {
 		delete(s.byID, l.ID)
-		s.batches[l.Token].held--
+		batch := s.batches[l.Token]
+		if batch.held--; batch.held == 0 && !batch.hasRelease() {
+			delete(s.batches, l.Token)
+		}
 	}
 }
 
 func (s *session) release(token, id uint64) {
 	batch := s.batch(token)
 	batch.released, batch.releasedOver = append(batch.released, id), nil
+	s.hasReleases = true
 }
 
-// sendReleases sends the pending Release messages, and forgets the batches that hold no more executions.
-func (s *session) sendReleases() {
+// addReleases adds the pending Release messages, and forgets the batches that hold no more executions.
+func (s *session) addReleases(st *stream) {
+	if !s.hasReleases {
+		return
+	}
+	s.hasReleases = false
 	var released []*pb.LeasedExecutions
-	stream := s.nextStream(new(int))
 	for token, batch := range s.batches {
-		if len(batch.released) > 0 && batch.releasedOver == nil && stream != nil {
+		if batch.hasRelease() {
 			released = append(released, &pb.LeasedExecutions{Token: token, ExecutionIds: slices.Clone(batch.released)})
-			batch.releasedOver = stream
+			batch.releasedOver = st
 		}
 		if batch.held == 0 {
 			delete(s.batches, token)
@@ -205,7 +237,7 @@ func (s *session) sendReleases() {
 		for ; batches < len(released) && count+len(released[batches].ExecutionIds) <= maxReports; batches++ {
 			count += len(released[batches].ExecutionIds)
 		}
-		stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Release{Release: &pb.Release{Leases: released[:batches]}}})
+		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Release{Release: &pb.Release{Leases: released[:batches]}}})
 		released = released[batches:]
 	}
 }
@@ -220,7 +252,7 @@ func (s *session) resendUnconfirmable(st *stream) {
 	}
 	for _, batch := range s.batches {
 		if batch.releasedOver == st {
-			batch.releasedOver = nil
+			batch.releasedOver, s.hasReleases = nil, true
 		}
 	}
 }
@@ -253,7 +285,7 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 	}
 	if message.Question != 0 {
 		response := &pb.CancelAnswer{Question: message.Question, Begun: begun}
-		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_CancelAnswer{CancelAnswer: response}})
+		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_CancelAnswer{CancelAnswer: response}})
 	}
 }
 
@@ -261,17 +293,17 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 func (s *session) queueProgress(l *lease) {
 	if progress := l.progress.Load(); progress != l.sentProgress {
 		l.sentProgress, l.progressDue = progress, uptime()+progressInterval
-		s.unsent = append(s.unsent, &report{lease: l, progress: progress})
+		s.unsent.push(&report{lease: l, progress: progress})
 	}
 }
 
-// checkLeases enforces the run timeouts of running handlers, queues their progress reports, and sends Started for those
-// that have run long enough.
+// checkLeases enforces the run timeouts of running handlers, queues their progress reports, and finds those that
+// are due for Started.
 func (s *session) checkLeases(now time.Duration) {
 	maps.DeleteFunc(s.declined, func(_ leaseKey, at time.Duration) bool { return now-at > declinedFor })
-	stream := s.nextStream(new(int))
-	// Handlers that started within the same 10 ms are reported in one message, with one start time.
-	started := map[int64][]*pb.LeasedExecutions{}
+	clear(s.unannounced)
+	s.unannounced, s.longRunning = s.unannounced[:0], len(s.lingering)
+	clock := time.Now()
 	for _, l := range s.byID {
 		if l.stop == nil || l.ended {
 			continue
@@ -284,15 +316,44 @@ func (s *session) checkLeases(now time.Duration) {
 		if now >= l.progressDue {
 			s.queueProgress(l)
 		}
-		if l.startedOver == nil && stream != nil && time.Since(l.began) >= s.startedAfter {
-			l.startedOver = stream
-			beganMs := l.began.Truncate(10 * time.Millisecond).UnixMilli()
-			started[beganMs] = append(started[beganMs], &pb.LeasedExecutions{Token: l.Token, ExecutionIds: []uint64{l.ID}})
+		if !l.deadline.IsZero() {
+			s.checkBy(now + l.deadline.Sub(clock))
+		}
+		age := clock.Sub(l.began)
+		if age >= longestWait {
+			s.longRunning++
+		}
+		if l.startedOver == nil && age >= s.startedAfter {
+			s.unannounced = append(s.unannounced, l)
 		}
 	}
-	for beganMs, all := range started {
+}
+
+// addStarted adds the Started messages for the handlers that are still running.
+func (s *session) addStarted(st *stream) {
+	started := map[int64][]*lease{}
+	for _, l := range s.unannounced {
+		if !l.ended {
+			l.startedOver = st
+			beganMs := l.began.Truncate(startedPrecision).UnixMilli()
+			started[beganMs] = append(started[beganMs], l)
+		}
+	}
+	s.unannounced = nil
+	for _, all := range started {
+		slices.SortFunc(all, func(a, b *lease) int { return cmp.Compare(a.Token, b.Token) })
 		for some := range slices.Chunk(all, maxReports) {
-			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Started{Started: &pb.Started{Leases: some, StartedMs: beganMs}}})
+			message := &pb.Started{}
+			var last *pb.LeasedExecutions
+			for _, l := range some {
+				if last == nil || last.Token != l.Token {
+					last = &pb.LeasedExecutions{Token: l.Token}
+					message.Leases = append(message.Leases, last)
+				}
+				last.ExecutionIds = append(last.ExecutionIds, l.ID)
+				message.StartedMs = max(message.StartedMs, l.began.UnixMilli())
+			}
+			st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Started{Started: message}})
 		}
 	}
 }

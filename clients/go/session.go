@@ -2,7 +2,7 @@ package raftsched
 
 import (
 	"context"
-	"slices"
+	"math"
 	"sync"
 	"time"
 
@@ -10,26 +10,31 @@ import (
 )
 
 const (
-	// The interval at which timeouts are checked.
-	tickInterval = 50 * time.Millisecond
-	// Outcomes and credit are batched for this long, which keeps a stream below the nodes' limit of 4,000 messages per
+	// The leases are checked at most once in checkInterval. While handlers run, they are checked at least once in
+	// longestCheckInterval, and otherwise only when one of their deadlines is reached.
+	checkInterval        = 50 * time.Millisecond
+	longestCheckInterval = 500 * time.Millisecond
+	// Handlers are stopped this long before the session expires, and the cluster leases their executions again.
+	expiryMargin = 2 * checkInterval
+	// After sending, the loop rests for this long, which keeps a stream below the nodes' limit of 4,000 messages per
 	// second.
 	flushInterval = 2 * time.Millisecond
 	// During shutdown, stopped handlers have this long to clean up, and the Goodbye message has this long to arrive.
 	shutdownStepTimeout = 2 * time.Second
+	// never is an uptime that is not reached.
+	never = time.Duration(math.MaxInt64)
 )
 
 // session implements the worker's side of docs/worker-protocol.md. One value lasts for the whole of [Worker.Run]: if
 // the cluster ends the session, the worker opens a new one and id changes.
 //
 // The goroutines of streams and handlers update the fields while holding mu. The goroutine that runs serve then sends
-// the resulting reports, releases and credit.
+// the resulting reports, releases and credit. It sleeps until the earliest time that was passed to wakeBy.
 type session struct {
 	Worker
 	client *Client
 	// base has the values of Run's context, but is not cancelled with it.
-	base    context.Context
-	changed chan struct{}
+	base context.Context
 	// opening is held by the stream that requests a new session, so that all streams join the same session.
 	opening sync.Mutex
 
@@ -40,12 +45,14 @@ type session struct {
 	ttl, heartbeatInterval, startedAfter time.Duration
 	// validUntil is the uptime at which the session expires, unless it is renewed. Handlers must stop before then.
 	validUntil time.Duration
-	streams    []*stream
-	// Heartbeats and reports are spread over the streams round-robin, each with a separate cursor.
-	heartbeatCursor, reportCursor int
-	lastHeartbeat                 heartbeat
-	renewed                       uint64
-	draining, closed              bool
+	// streams is sorted by node id.
+	streams []*stream
+	// timer wakes the loop at the uptime wakeAt, but not before restUntil.
+	timer             *time.Timer
+	wakeAt, restUntil time.Duration
+	// The uptimes of the previous check of the leases, and of the next one.
+	checkedAt, checkAt time.Duration
+	draining, closed   bool
 	// hasAbandoned is set once the session could not be renewed in time, and leases were dropped without an outcome.
 	hasAbandoned bool
 	// drainBegun is closed when draining is set.
@@ -56,12 +63,8 @@ type session struct {
 	leases
 	ackBuffer
 	watchdog
-	pace pace
-}
-
-type heartbeat struct {
-	sequence uint64
-	sent     time.Duration
+	renewals
+	stats handlerStats
 }
 
 func newSession(ctx context.Context, settings Worker, client *Client) *session {
@@ -71,7 +74,7 @@ func newSession(ctx context.Context, settings Worker, client *Client) *session {
 		base:       context.WithoutCancel(ctx),
 		drainBegun: make(chan struct{}),
 		watchdog:   watchdog{lingering: map[*lease]time.Duration{}},
-		changed:    make(chan struct{}, 1),
+		timer:      time.NewTimer(0),
 		leases:     leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
 	}
 }
@@ -112,9 +115,9 @@ func (s *session) drain() {
 	s.locked(func() {
 		s.closed = true
 		s.logUnconfirmed()
-		if stream := s.nextStream(&s.reportCursor); stream != nil {
+		if stream := s.home(); stream != nil {
 			goodbye := &pb.Goodbye{AllReported: s.allConfirmed() && !s.hasAbandoned}
-			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: goodbye}})
+			stream.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: goodbye}})
 		}
 		for _, stream := range s.streams {
 			stream.closeSend()
@@ -125,21 +128,16 @@ func (s *session) drain() {
 
 // workUntil runs the session's loop until ctx ends or done returns true.
 func (s *session) workUntil(ctx context.Context, done func() bool) {
-	ticker := time.NewTicker(tickInterval)
-	defer ticker.Stop()
 	for {
 		finished := false
-		s.locked(func() { s.flush(); finished = done() })
+		s.locked(func() { s.step(uptime()); finished = done() })
 		if finished {
 			return
 		}
-		time.Sleep(flushInterval)
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
-			s.locked(s.tick)
-		case <-s.changed:
+		case <-s.timer.C:
 		}
 	}
 }
@@ -150,88 +148,72 @@ func (s *session) locked(action func()) {
 	action()
 }
 
-// change runs the action under the lock, and wakes the session's loop to flush.
+// change runs the action under the lock, and wakes the session's loop.
 func (s *session) change(action func()) {
-	s.locked(action)
-	select {
-	case s.changed <- struct{}{}:
-	default:
+	s.locked(func() { action(); s.wakeBy(0) })
+}
+
+// wakeBy ensures that the loop takes a step at this uptime or earlier. Each step clears the earlier requests.
+func (s *session) wakeBy(at time.Duration) {
+	if at = max(at, s.restUntil); at < s.wakeAt {
+		s.wakeAt = at
+		s.timer.Reset(at - uptime())
 	}
 }
 
-// valid reports whether handlers may run. It keeps a margin of two tick intervals before the session expires, so that
-// handlers stop before the cluster leases their executions to another worker.
-func (s *session) valid() bool { return uptime()+2*tickInterval < s.validUntil }
+// reached reports whether the uptime at has come. If not, the loop wakes then.
+func (s *session) reached(at, now time.Duration) bool {
+	if now < at {
+		s.wakeBy(at)
+	}
+	return now >= at
+}
 
-func (s *session) checkExpiry() {
-	if !s.valid() && s.dropLeases(ErrLeaseLost) {
+// checkBy ensures that the leases are checked at this uptime, or up to checkInterval later.
+func (s *session) checkBy(at time.Duration) {
+	s.checkAt = min(s.checkAt, max(at, s.checkedAt+checkInterval))
+	s.wakeBy(s.checkAt)
+}
+
+// valid reports whether handlers may run.
+func (s *session) valid(now time.Duration) bool { return now < s.validUntil-expiryMargin }
+
+// step does everything that is due, and sets the timer for the next step.
+func (s *session) step(now time.Duration) {
+	s.wakeAt = never
+	s.stats.age(now)
+	if now >= s.checkedAt+checkInterval {
+		s.check(now)
+	}
+	s.checkBy(s.checkAt)
+	s.checkStreams(now)
+	s.startWaiting()
+	s.flush(now)
+}
+
+// check does the work whose cost grows with the number of leases.
+func (s *session) check(now time.Duration) {
+	s.checkedAt, s.checkAt = now, never
+	if !s.valid(now) && s.dropLeases(ErrLeaseLost) {
 		s.hasAbandoned = true
 		s.Logger.Warn("no node has renewed the session in time, so the handlers were stopped")
 	}
-}
-
-func (s *session) tick() {
-	now := uptime()
-	s.checkExpiry()
-	for _, stream := range s.streams {
-		if len(stream.heartbeats) > 0 {
-			oldest := stream.heartbeats[0]
-			overtaken := oldest.sequence < s.renewed && now-oldest.sent > s.heartbeatInterval
-			if overtaken || now-oldest.sent > s.ttl*6/10 {
-				stream.drop()
-			}
-		}
-		s.requeueReports(stream, now-confirmTimeout)
-	}
-	interval := s.heartbeatInterval
-	if s.renewed < s.lastHeartbeat.sequence {
-		interval /= 2
-	}
-	if now-s.lastHeartbeat.sent >= interval {
-		if stream := s.nextStream(&s.heartbeatCursor); stream != nil {
-			s.sendHeartbeat(stream)
-		}
-	}
 	s.checkLeases(now)
 	s.checkStuck()
-	s.checkPace()
-}
-
-func (s *session) flush() {
-	s.startWaiting()
-	s.sendReports()
-	// Credit is withdrawn first, or the released executions would come straight back.
-	s.sendCredit()
-	s.sendReleases()
-}
-
-// nextStream advances a round-robin cursor and returns the next usable stream, or nil if there is none.
-func (s *session) nextStream(cursor *int) *stream {
-	for range s.streams {
-		if *cursor = (*cursor + 1) % len(s.streams); s.streams[*cursor].usable() {
-			return s.streams[*cursor]
-		}
+	s.checkWaiting(now)
+	if s.running+len(s.waiting) > 0 {
+		s.keepChecking(now)
 	}
-	return nil
 }
 
-func (s *session) sendHeartbeat(stream *stream) {
-	s.lastHeartbeat = heartbeat{s.lastHeartbeat.sequence + 1, uptime()}
-	stream.heartbeats = append(stream.heartbeats, s.lastHeartbeat)
-	message := &pb.Heartbeat{Sequence: s.lastHeartbeat.sequence, Draining: s.draining}
-	for token := range s.batches {
-		message.HeldTokens = append(message.HeldTokens, token)
+// keepChecking schedules the next check of a worker that has leases. Progress and Started wait for the home's next
+// exchange anyway, so a paced worker looks for them less often.
+func (s *session) keepChecking(now time.Duration) {
+	pause := checkInterval
+	if home := s.home(); home != nil && !s.draining {
+		pause = min(max(pause, home.interval), longestCheckInterval)
 	}
-	stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Heartbeat{Heartbeat: message}})
-}
-
-func (s *session) onRenewed(stream *stream, sequence uint64) {
-	i := slices.IndexFunc(stream.heartbeats, func(h heartbeat) bool { return h.sequence == sequence })
-	if i >= 0 {
-		s.validUntil = max(s.validUntil, stream.heartbeats[i].sent+s.ttl)
-		s.renewed = max(s.renewed, sequence)
-		stream.heartbeats, stream.renewed = stream.heartbeats[i+1:], true
-	}
+	s.checkBy(min(now+pause, s.validUntil-expiryMargin))
 }
 
 // lose forgets a session that the cluster has ended. The next stream opens a new one.
@@ -244,7 +226,8 @@ func (s *session) lose(reason string) {
 	for _, stream := range s.streams {
 		stream.drop()
 	}
-	s.id, s.cluster, s.validUntil, s.streams, s.unsent, s.hasAbandoned = 0, "", 0, nil, nil, false
+	s.id, s.cluster, s.validUntil, s.streams, s.hasAbandoned = 0, "", 0, nil, false
+	s.unsent, s.resends = reportQueue{}, reportQueue{}
 	clear(s.byID)
 	clear(s.batches)
 	clear(s.declined)

@@ -1,6 +1,7 @@
 package raftsched
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -24,20 +25,32 @@ var errUnresponsive = errors.New("the node does not respond")
 type stream struct {
 	queued chan *pb.WorkerMessage
 	cancel context.CancelCauseFunc
+	// node and usesExchanges come from the Welcome message.
+	node          uint32
+	usesExchanges bool
 	// renewed means that the node has renewed the session, which shows that it can reach a quorum. closing means that
 	// nothing more may be sent.
 	renewed, closing bool
-	// Credit, as running totals since the stream opened: the executions that the worker is willing to take (granted),
-	// the total that it last sent to the node (announced), and the executions that have arrived (received).
-	granted, announced, received int
-	// The heartbeats and reports that the node has not confirmed yet.
+	// parts holds the messages of the next exchange. hasReports means that an Ack or a Fail is among them.
+	parts      []*pb.WorkerMessage
+	hasReports bool
+	// interval is the node's latest exchange interval. It is multiplied by jitter, and counts from the uptime
+	// lastExchange.
+	interval, lastExchange time.Duration
+	jitter                 float64
+	// credit is what the node may still send, and planned is what the next exchange will change that to.
+	credit, planned credit
+	// received counts the executions that have arrived, the last of them at the uptime lastBatch.
+	received  int
+	lastBatch time.Duration
+	// kinds holds the job kinds of the previous batch (rule W47).
+	kinds []*pb.JobKind
+	// The heartbeats and reports that the node has not confirmed yet, oldest first.
 	heartbeats  []heartbeat
-	unconfirmed map[uint64]sentReports
+	unconfirmed []sentReports
 }
 
 func (st *stream) usable() bool { return st.renewed && !st.closing }
-
-func (st *stream) credit() int { return st.granted - st.received }
 
 func (st *stream) send(message *pb.WorkerMessage) {
 	if st.closing {
@@ -52,6 +65,7 @@ func (st *stream) send(message *pb.WorkerMessage) {
 
 // closeSend half-closes the stream after the queued messages. The node's remaining responses still arrive.
 func (st *stream) closeSend() {
+	st.sendParts()
 	if !st.closing {
 		st.closing = true
 		close(st.queued)
@@ -80,7 +94,7 @@ func (s *session) stayConnected(ctx context.Context, address string) {
 		failure := fromRPC(err, s.client.config.tokens)
 		s.change(func() {
 			closed, first = s.closed, s.lastHeartbeat.sequence == 0
-			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid() {
+			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid(uptime()) {
 				s.lose("the nodes now belong to a different cluster")
 			}
 		})
@@ -125,7 +139,7 @@ func (s *session) connect(ctx context.Context, address string) (joined bool, err
 	if err != nil {
 		return false, err
 	}
-	st := &stream{queued: make(chan *pb.WorkerMessage, maxQueued), cancel: cancel, unconfirmed: map[uint64]sentReports{}}
+	st := &stream{queued: make(chan *pb.WorkerMessage, maxQueued), cancel: cancel}
 	// The writer ignores errors, because Recv returns the reason for a failed Send.
 	go func() {
 		for message := range st.queued {
@@ -153,7 +167,10 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	s.opening.Lock()
 	letOthersJoin := sync.OnceFunc(s.opening.Unlock)
 	defer letOthersJoin()
-	hello := &pb.Hello{Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)), SendsReceipts: true}
+	hello := &pb.Hello{
+		Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)),
+		SendsReceipts: true, UsesExchanges: true,
+	}
 	s.locked(func() {
 		hello.Session, hello.ClusterId = s.id, s.cluster
 		if s.closed {
@@ -180,8 +197,10 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 			s.ttl = time.Duration(welcome.SessionTtlMs) * time.Millisecond
 			s.heartbeatInterval = time.Duration(welcome.HeartbeatIntervalMs) * time.Millisecond
 			s.startedAfter = time.Duration(welcome.StartedAfterMs) * time.Millisecond
+			st.node, st.usesExchanges = welcome.Node, welcome.UsesExchanges
 			s.streams = append(s.streams, st)
-			s.sendHeartbeat(st)
+			slices.SortStableFunc(s.streams, func(a, b *stream) int { return cmp.Compare(a.node, b.node) })
+			s.addHeartbeat(st, uptime())
 			joined = true
 		}
 	})
@@ -193,7 +212,9 @@ func (s *session) leave(st *stream) {
 	st.closeSend()
 	if i := slices.Index(s.streams, st); i >= 0 {
 		s.streams = slices.Delete(s.streams, i, i+1)
-		s.requeueReports(st, uptime())
+		for len(st.unconfirmed) > 0 {
+			s.requeueReports(st, 0)
+		}
 		s.resendUnconfirmable(st)
 	}
 }
@@ -203,6 +224,11 @@ func (s *session) receive(st *stream, message *pb.ServerMessage) {
 		return // The stream belongs to a lost session.
 	}
 	switch message := message.Message.(type) {
+	case *pb.ServerMessage_Exchange:
+		st.interval = time.Duration(message.Exchange.IntervalMs) * time.Millisecond
+		for _, part := range message.Exchange.Messages {
+			s.receive(st, part)
+		}
 	case *pb.ServerMessage_LeaseBatch:
 		s.onBatch(st, message.LeaseBatch)
 	case *pb.ServerMessage_CancelExecution:

@@ -35,6 +35,10 @@ func (s *session) stuck(factor time.Duration) (names []string) {
 }
 
 func (s *session) checkStuck() {
+	if len(s.lingering) == 0 {
+		s.stuckBefore = 0
+		return
+	}
 	stuck := s.stuck(1)
 	names := strings.Join(slices.Compact(slices.Sorted(slices.Values(stuck))), ", ")
 	if len(stuck) > s.stuckBefore {
