@@ -24,6 +24,9 @@ class WorkerCluster(ScriptedCluster):
     async def __aexit__(self, *exception: object) -> None:
         """Raises ProtocolViolation if the worker has sent a report that a real node would refuse."""
         await super().__aexit__(*exception)
+        for kinds in (kinds for node in self.nodes for kinds in node.exchanges):
+            assert 1 <= len(kinds) <= 1_000
+            assert not {"hello", "exchange"} & set(kinds)
         for ack in self.all_messages("ack"):
             worker_messages.ack_commands(ack)
             worker_messages.note_commands(ack.notes, "ack.notes", levels.HIGHEST)
@@ -60,11 +63,27 @@ class WorkerCluster(ScriptedCluster):
         for node in self.nodes:
             node.idle = node is not chosen
 
+    @property
+    def home(self) -> Connection:
+        """The stream that rule W46 selects while all connected nodes are healthy."""
+        return self.connections[self.connections[0].session % len(self.connections)]
+
+    def has_initial_credit(self) -> bool:
+        """Whether a new worker has divided its credit by rule W46. Until then, credit moves as streams connect."""
+        others = [one for one in self.connections if one is not self.home]
+        total = sum(one.credit for one in self.connections)
+        return total >= SLOTS and all(one.credit == int(one.uses_exchanges) for one in others)
+
     def with_credit(self) -> Connection:
-        """Returns a stream that has unused credit, and stops all other nodes from leasing."""
-        connection = next(one for one in self.connections if one.credit > one.sent)
-        self.lease_only_at(connection.node)
-        return connection
+        """Returns the home, and stops all other nodes from leasing."""
+        self.lease_only_at(self.home.node)
+        return self.home
+
+    async def round_trip(self, stream: Connection) -> None:
+        """Returns once the worker has read everything sent on the stream, including the node's current interval."""
+        before = len(stream.node.messages("receipt"))
+        stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True, known_kinds=len(stream.kinds)))
+        await self.until(lambda: len(stream.node.messages("receipt")) > before)
 
     def cancel(self, entry: Entry, reason: str = "REQUESTED", question: int = 0, token: int = 0) -> None:
         order = worker_pb2.CancelExecution(

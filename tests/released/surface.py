@@ -157,6 +157,10 @@ def _break(name: str, old: Any, new: Any) -> str:
     return "" if is_kept else f"was {old}, is {new}"
 
 
+# The defaults of these parameters only affect speed. A program works with any value, so they may change.
+_TUNING_PARAMETERS = {"prefetch_limit"}
+
+
 def _break_of_call(old: list[list[str]], new: list[list[str]]) -> str:
     added = {name: (kind, default) for name, kind, default in new}
     for name, kind, default in old:
@@ -164,7 +168,8 @@ def _break_of_call(old: list[list[str]], new: list[list[str]]) -> str:
             return f"has lost the parameter {name}"
         new_kind, new_default = added.pop(name)
         # A required parameter may get a default: every existing call gives a value for it.
-        if new_kind != kind or (default and new_default != default):
+        is_retuned = name in _TUNING_PARAMETERS and new_default
+        if new_kind != kind or (default and new_default != default and not is_retuned):
             return f"has changed the parameter {name}"
     before, now = ([name for name, kind, _ in listed if kind.startswith("POSITIONAL")] for listed in (old, new))
     if now[: len(before)] != before:

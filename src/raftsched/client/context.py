@@ -380,7 +380,7 @@ class Context:
 
     @property
     def tenant(self) -> str:
-        return self._kind.tenant
+        return self._block.tenant(self._index)
 
     @property
     def content_type(self) -> str:

@@ -240,7 +240,7 @@ class WorkerSession:
         return self._session.started_after_s
 
     def report_started(self, running: Sequence[Running]) -> None:
-        self._session.report_started(running)
+        self._session.report_started(self, running)
 
     def check_clock(self) -> None:
         """Does nothing, because the session cannot expire while the cluster's clock is frozen."""

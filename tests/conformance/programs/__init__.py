@@ -21,6 +21,8 @@ log goes to stderr.
 | zeros | a number | returns that many zero bytes |
 | add | {"a", "b"} | returns {"sum"} |
 | describe | | returns its idempotency key, attempt and token, separated by blanks |
+| tenant | | returns its tenant, as text |
+| sleep | a number | waits for that many ms, without blocking others |
 | hold | a path | reports 3 of 10, "holding", until the file exists; prints `stopped ID REASON` if it is stopped |
 | fail | plain, permanent, later, snooze, crash, odd, derived or leak | fails in that way; see below |
 | resume | | returns its last progress; without one, reports {"cursor": 7} and fails |

@@ -79,6 +79,16 @@ async def describe(context: Context, _payload: bytes) -> str:
 
 
 @handler
+async def tenant(context: Context, _payload: bytes) -> str:
+    return context.tenant
+
+
+@handler
+async def sleep(_context: Context, payload: bytes) -> None:
+    await asyncio.sleep(int(payload) / 1000)
+
+
+@handler
 async def hold(context: Context, payload: bytes) -> None:
     context.progress(3, total=10, message="holding")
     try:

@@ -16,7 +16,7 @@ def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps workers from releasing executions that wait for a slot or a process, however slow this machine is."""
     monkeypatch.setattr(waits, "_MAX_WAIT_S", 60.0)
     monkeypatch.setattr(waits, "_RUN_TIMEOUT_SHARE", float("inf"))
-    monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 60.0)
+    monkeypatch.setattr(stalls, "_MIN_CHECK_INTERVAL_S", 60.0)
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +53,6 @@ class WorkerClock:
 def clock(monkeypatch: pytest.MonkeyPatch) -> WorkerClock:
     """The fake clock of every worker that the test starts."""
     clock = WorkerClock()
-    for module in (link, loop_watch, ack_buffer, runners, session, stalls, streams):
+    for module in (link, loop_watch, ack_buffer, runners, session, streams):
         monkeypatch.setattr(module, "time", clock)
     return clock

@@ -5,6 +5,7 @@ Tests add executions, and inject faults through the flags of `ScriptedNode` and 
 
 import asyncio
 import contextlib
+import copy
 import itertools
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -53,7 +54,14 @@ class Connection:
         self.queues: tuple[str, ...] = ()
         self.credit = 0
         self.sent = 0
+        self.uses_exchanges = False
+        # The kinds of the previous batch, which the next one need not repeat. A test may truncate the list.
+        self.kinds: list[worker_pb2.JobKind] = []
         self.outgoing: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
+
+    @property
+    def unused_credit(self) -> int:
+        return max(0, self.credit - self.sent)
 
     def send(self, **message: Any) -> None:
         self.outgoing.put_nowait(worker_pb2.ServerMessage(**message))
@@ -72,8 +80,16 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         self.connections: list[Connection] = []
         # The number of streams ever opened to this node.
         self.streams = 0
-        # Every message that this node has received, as (kind, message).
+        # Every message that this node has received, as (kind, message). An exchange is listed as its parts.
         self.received: list[tuple[str, Any]] = []
+        # The kinds of the parts of every exchange that this node has received.
+        self.exchanges: list[list[str]] = []
+        # If cleared, new streams do not use exchanges, as with a node of release 0.4.0.
+        self.uses_exchanges = True
+        # The interval that the node's next messages ask for.
+        self.interval_ms = 0
+        # The delay before the node confirms an Ack or a Fail.
+        self.confirms_after_s = 0.0
         # If set, the node records incoming messages but does not act on them, as if it hung.
         self.deaf = False
         # If set, the node responds to every Ack and Fail with `retry`.
@@ -82,6 +98,8 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         self.leaving = False
         # If set, the node grants no leases by itself.
         self.idle = False
+        # If cleared, the node acknowledges no heartbeats.
+        self.renewing = True
         # The delay before the node acknowledges a heartbeat.
         self.renews_after_s = 0.0
         self._server: grpc.aio.Server | None = None
@@ -128,11 +146,27 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
             await asyncio.gather(reader, writer, return_exceptions=True)
 
     async def _write(self, connection: Connection, context: Any) -> None:
-        while (message := await connection.outgoing.get()) is not None:
-            await context.write(message)
+        while True:
+            queued = [await connection.outgoing.get()]
+            queued += [connection.outgoing.get_nowait() for _ in range(connection.outgoing.qsize())]
+            parts = list(itertools.takewhile(lambda part: part is not None, queued))
+            while parts and (not connection.uses_exchanges or parts[0].HasField("welcome")):
+                await context.write(parts.pop(0))
+            if parts:
+                exchange = worker_pb2.NodeExchange(messages=parts, interval_ms=self.interval_ms)
+                await context.write(worker_pb2.ServerMessage(exchange=exchange))
+            if None in queued:
+                return
 
     async def _read(self, connection: Connection, context: Any) -> None:
         while (message := await context.read()) is not END_OF_STREAM:
+            if message.HasField("exchange"):
+                assert connection.uses_exchanges
+                self.exchanges.append([part.WhichOneof("message") for part in message.exchange.messages])
+            await self._handle(connection, context, message.exchange.messages or [message])
+
+    async def _handle(self, connection: Connection, context: Any, parts: Iterable[Any]) -> None:
+        for message in parts:
             kind = message.WhichOneof("message")
             self.received.append((kind, getattr(message, kind)))
             if kind == "hello" and self.cluster.refuse_hello:
@@ -232,19 +266,27 @@ class ScriptedCluster:
         token = next(self._tokens) if token is None else token
         chosen = {entry.id for entry in entries}
         self._ready = deque(entry for entry in self._ready if entry.id not in chosen)
-        kinds: list[worker_pb2.JobKind] = []
-        batch = worker_pb2.LeaseBatch(token=token)
+        kinds = connection.kinds if connection.uses_exchanges else []
+        batch = worker_pb2.LeaseBatch(token=token, known_kinds=len(kinds))
+        if connection.uses_exchanges and any(entry.kind.tenant for entry in entries):
+            batch.tenants.extend(entry.kind.tenant for entry in entries)
+        indexes = []
         for entry in entries:
             entry.state, entry.token, entry.session = "LEASED", token, connection.session
             entry.unlisted = 0
-            if entry.kind not in kinds:
-                kinds.append(entry.kind)
+            kind = entry.kind
+            if batch.tenants:
+                kind = copy.deepcopy(kind)
+                kind.tenant = ""
+            if kind not in kinds:
+                kinds.append(kind)
+            indexes.append(kinds.index(kind))
             batch.execution_ids.append(entry.id)
             batch.job_ids.append(entry.id + 1_000_000)
             batch.scheduled_for_ms.append(entry.scheduled_for_ms)
-        batch.kinds.extend(kinds)
-        if len(kinds) > 1:
-            batch.kind_indexes.extend(kinds.index(entry.kind) for entry in entries)
+        batch.kinds.extend(kinds[batch.known_kinds :])
+        if any(indexes):
+            batch.kind_indexes.extend(indexes)
         if any(entry.attempt > 1 for entry in entries):
             batch.attempts.extend(entry.attempt for entry in entries)
         if any(entry.payload for entry in entries):
@@ -261,7 +303,7 @@ class ScriptedCluster:
             self.lease()
         elif kind == "heartbeat":
             self.held_tokens = list(message.held_tokens)
-            if self.renewing:
+            if self.renewing and connection.node.renewing:
                 self._requeue_unlisted(connection.session, self.held_tokens)
                 renewed = worker_pb2.ServerMessage(renewed=worker_pb2.Renewed(sequence=message.sequence))
                 loop = asyncio.get_running_loop()
@@ -327,6 +369,7 @@ class ScriptedCluster:
             return
         connection.session = hello.session or next(self._session_ids)
         connection.queues = tuple(hello.queues)
+        connection.uses_exchanges = hello.uses_exchanges and connection.node.uses_exchanges
         self.sessions.add(connection.session)
         connection.node.connections.append(connection)
         welcome = worker_pb2.Welcome(
@@ -336,6 +379,7 @@ class ScriptedCluster:
             heartbeat_interval_ms=self._heartbeat_ms,
             started_after_ms=self._started_after_ms,
             cluster_id=self.cluster_id,
+            uses_exchanges=connection.uses_exchanges,
         )
         connection.send(welcome=welcome)
         if connection.node.leaving:
@@ -352,7 +396,11 @@ class ScriptedCluster:
                 stale.append(execution)
             else:
                 entry.state = state
-        connection.send(confirm=worker_pb2.Confirm(sequence=sequence, stale_execution_ids=stale))
+        confirm = worker_pb2.Confirm(sequence=sequence, stale_execution_ids=stale)
+        if delay_s := connection.node.confirms_after_s:
+            asyncio.get_running_loop().call_later(delay_s, lambda: connection.send(confirm=confirm))
+        else:
+            connection.send(confirm=confirm)
 
     def _forget(self, connection: Connection) -> None:
         connection.node.connections.remove(connection)

@@ -1,6 +1,6 @@
 """Read access to a block: the executions of one LeaseBatch message. Each handler's `Context` reads its fields here."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from raftsched.client.dedup import Calls
@@ -14,14 +14,18 @@ class Block:
     Columns that most handlers need are copied into lists up front, and the others on first use. A *kind* is a set of
     job settings that many executions share, such as the handler, the queue and the run timeout. `kind_indexes` has each
     execution's index into `kinds`, or is empty if all use kind 0. An empty `payloads` means no payloads.
+
+    Pass `kinds` if the batch refers to kinds of earlier batches (`LeaseBatch.known_kinds`).
     """
 
-    def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
+    def __init__(
+        self, batch: worker_pb2.LeaseBatch, *, received_ms: int, kinds: Mapping[int, worker_pb2.JobKind] | None = None
+    ) -> None:
         self.batch = batch
         self.token = batch.token
         self.ids = batch.execution_ids[:]
         self.count = len(self.ids)
-        self.kinds = batch.kinds[:]
+        self.kinds = kinds or dict(enumerate(batch.kinds))
         self.kind_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
         # When the block arrived, by the wall clock.
@@ -60,6 +64,10 @@ class Block:
     def kind(self, index: int) -> worker_pb2.JobKind:
         return self.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
 
+    def tenant(self, index: int) -> str:
+        tenants = self.batch.tenants
+        return tenants[index] if tenants else self.kind(index).tenant
+
     def trace(self, index: int) -> worker_pb2.TraceContext | None:
         """Returns the trace context of the call that caused this execution, or None.
 
@@ -86,6 +94,7 @@ class Block:
             scheduled_for_ms=[batch.scheduled_for_ms[index]],
             attempts=[batch.attempts[index]] if batch.attempts else [],
             kinds=[self.kind(index)],
+            tenants=batch.tenants[index : index + 1],
             payloads=[self.payloads[index]] if self.payloads else [],
             traces=[trace] if (trace := self.trace(index)) else [],
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],

@@ -4,7 +4,7 @@ Start reading at `app.py` (the public `Worker`), then `link.py`, which coordinat
 asyncio event loop unless a class says otherwise. A *slot* is the capacity to run one handler; a *block* is the
 executions of one `LeaseBatch` message, which share a fencing token.
 
-* Connections, heartbeats and leases: `streams`, `session`, `leases`.
+* Connections, heartbeats and leases: `streams`, `exchanges`, `session`, `leases`.
 * Flow control, that is, how much work to request: `credit`, `stalls`.
 * Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`, `recycling`.
 * Detecting run timeouts, stuck handlers and a blocked event loop: `watchdog`, `loop_watch`.

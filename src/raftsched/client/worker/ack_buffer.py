@@ -20,6 +20,7 @@ from typing import Protocol
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.results import VALUE_TYPES, encoding_of
 from raftsched.client.worker import sentry
+from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.leases import LeasedBlock
 from raftsched.v1 import worker_pb2
 
@@ -47,6 +48,12 @@ _CONFIRM_TIMEOUT_S = 6.0
 _MAX_CONFIRM_TIMEOUT_S = 30.0
 _RETRY_AFTER_S = 0.2
 _LOGGED_IDS = 20
+# A result waits for the next exchange only until this long before its run timeout. The cluster counts the timeout from
+# the lease, and a busy node delays both the lease and the result.
+_TIMEOUT_MARGIN_S = 0.5
+# The weight of a new sample in `AckBuffer.confirm_s`, and the largest sample, so that an outage is soon forgotten.
+_CONFIRM_WEIGHT = 0.25
+_MAX_CONFIRM_SAMPLE_S = 1.0
 
 MIN_WINDOW_BYTES = 32 * 1024
 # A confirmation is late if it takes this fraction of the heartbeat interval longer than the fastest one.
@@ -161,6 +168,8 @@ class AckBuffer:
         on_resolved: Called with a block and the number of its results that were just confirmed. That includes *stale*
             results, which the cluster rejected because their leases had ended.
         on_flush: Called whenever the worker may be able to request more work.
+        on_ready: Called when the batching delay is over, and again if `send_by_s` moves. The owner must then call
+            `flush` by that time. Without it, the buffer flushes at once.
         is_streaming: Called with the number of buffered results, and returns whether more are about to follow. While it
             returns True, the flush is delayed, by up to `_MAX_LINGER_S`.
         is_idle: Whether no further result is expected. If so, and no message is in flight, a result is sent without the
@@ -174,6 +183,7 @@ class AckBuffer:
         on_resolved: Callable[[LeasedBlock, int], None],
         on_flush: Callable[[], None],
         counts: ResultCounts,
+        on_ready: Callable[[], None] | None = None,
         heartbeat_interval_s: float = 2.5,
         is_streaming: Callable[[int], bool] = lambda _count: False,
         is_idle: Callable[[], bool] = lambda: False,
@@ -181,6 +191,13 @@ class AckBuffer:
         self.counts = counts
         self.pending = 0
         self.unconfirmed = 0
+        # Whether the batching delay is over, so that the buffered results and notes wait only for the owner's `flush`.
+        self.is_ready = False
+        # The monotonic time by which they must be sent, whatever the node's pace.
+        self.send_by_s = math.inf
+        # The smoothed time from a send to its Confirm.
+        self.confirm_s = 0.0
+        self._on_ready = on_ready or self.flush
         self._choose_route = choose_route
         self._on_resolved = on_resolved
         self._on_flush = on_flush
@@ -206,7 +223,7 @@ class AckBuffer:
         self._window = SendWindow(largest_bytes=_MAX_WINDOW_BYTES, heartbeat_interval_s=heartbeat_interval_s)
         # The last sequence number used. Ack and Fail share one sequence across all streams.
         self._sequence = 0
-        # The timer of the next flush; None if none is scheduled.
+        # The timer of the batching delay. It stays set after it has fired, until the next flush.
         self._timer: asyncio.TimerHandle | None = None
         # The future that `wait_confirmed` awaits. It resolves when no message is waiting or in flight.
         self._confirmed: asyncio.Future[None] | None = None
@@ -231,6 +248,7 @@ class AckBuffer:
         """Buffers a success. This is on the hot path of every execution. `result` is at most 64 KiB."""
         if not block.done_ids:
             self._dirty.append(block)
+            self._send_before_timeout(block)
         block.done_ids.append(execution_id)
         block.done_started_ms.append(started_ms)
         block.done_ended_ms.append(ended_ms)
@@ -241,12 +259,15 @@ class AckBuffer:
             self.flush()
         elif self._timer is None:
             self._start_timer()
+        elif self.pending == FULL_EXCHANGE:
+            self._send_by(-math.inf)
 
     def failed(self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """Buffers a failure or a snooze."""
         self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
         self.pending += 1
+        self._send_before_timeout(block)
         if self._timer is None:
             self._start_timer()
         elif len(self._failures) >= _FLUSH_FAILURES_AT or (
@@ -287,6 +308,7 @@ class AckBuffer:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        self.is_ready, self.send_by_s = False, math.inf
         if self._closed:
             return
         if self._dirty or self._ack_notes:
@@ -322,7 +344,9 @@ class AckBuffer:
             self._end_watches(sent.message.fail, confirm)
         for block, count in sent.blocks:
             self._on_resolved(block, count)
-        self._window.confirmed(sent.size_bytes, time.monotonic() - sent.sent_s)
+        after_s = time.monotonic() - sent.sent_s
+        self.confirm_s += (min(after_s, _MAX_CONFIRM_SAMPLE_S) - self.confirm_s) * _CONFIRM_WEIGHT
+        self._window.confirmed(sent.size_bytes, after_s)
         if self._waiting:
             self._send_waiting()
             self._on_flush()
@@ -337,7 +361,7 @@ class AckBuffer:
         """Sends the messages that were waiting for a stream."""
         self._send_waiting()
 
-    def has_unconfirmed_on(self, route: Route, since_s: float) -> bool:
+    def has_unconfirmed_on(self, route: Route, since_s: float = math.inf) -> bool:
         """Whether a message that was sent on this stream before `since_s` is still unconfirmed."""
         return any(sent.route is route and sent.sent_s < since_s for sent in self._sent.values())
 
@@ -389,18 +413,29 @@ class AckBuffer:
         block.done_encodings.append(encoding_of(result))
         self._result_bytes += len(result)
 
+    def _send_before_timeout(self, block: LeasedBlock) -> None:
+        if timeout_ms := block.shortest_run_timeout_ms:
+            self._send_by(block.received_s + timeout_ms / 1000 - _TIMEOUT_MARGIN_S)
+
+    def _send_by(self, time_s: float) -> None:
+        if time_s < self.send_by_s:
+            self.send_by_s = time_s
+            if self.is_ready:
+                self._on_ready()
+
     def _start_timer(self) -> None:
         wait_s = 0.0 if not self._sent and self._is_idle() else _FLUSH_AFTER_S
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(wait_s, self._flush_or_linger, loop.time() + _MAX_LINGER_S)
+        self._timer = loop.call_later(wait_s, self._end_delay_or_linger, loop.time() + _MAX_LINGER_S)
 
-    def _flush_or_linger(self, until_s: float) -> None:
+    def _end_delay_or_linger(self, until_s: float) -> None:
         loop = asyncio.get_running_loop()
         if loop.time() < until_s and self._is_streaming(self.pending):
-            self._timer = loop.call_later(_FLUSH_AFTER_S, self._flush_or_linger, until_s)
+            self._timer = loop.call_later(_FLUSH_AFTER_S, self._end_delay_or_linger, until_s)
             self._on_flush()
         else:
-            self.flush()
+            self.is_ready = True
+            self._on_ready()
 
     def _take_completed(self) -> _ResultMessage:
         message = worker_pb2.WorkerMessage()

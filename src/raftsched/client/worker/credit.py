@@ -1,46 +1,45 @@
-"""Flow control: decides how much credit a worker grants to the nodes, and how to split it among its streams.
+"""Flow control: decides how much credit a worker grants to the nodes.
 
-Credit is the number of executions that the worker is willing to receive. The worker has one stream to each node, and a
-*grant* is a message that raises one stream's credit. The aim is to keep every *slot* (the capacity to run one handler)
-busy without leasing work that then waits on this worker. `Link` applies these decisions.
+Credit is the number of executions that the worker is willing to receive, and a *grant* is a message that raises one
+stream's credit. The aim is to keep every *slot* (the capacity to run one handler) busy without leasing work that then
+waits on this worker. `Link` applies these decisions.
 """
 
+import math
 import time
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 
-# The worker prefetches about as many executions as its handlers finish in this time.
-_WINDOW_S = 0.5
-# When a worker runs out of work after at least this many executions in a row, a *pause* begins, which does not count
-# towards `_WINDOW_S`. It lasts until the next lease arrives, but at most `_MAX_PAUSE_S`.
-_MIN_BURST = 16
-_MAX_PAUSE_S = 1.5
+from raftsched.client.worker.waits import longest_wait_s
+from raftsched.v1 import worker_pb2
+
+# Prefetched work should last this many times as long as an exchange takes, and at least `_MIN_COVER_S`. It must start
+# within `_WAIT_SHARE` of the time after which it would be released (waits.py).
+_COVER_MARGIN = 1.25
+_MIN_COVER_S = 0.1
+_WAIT_SHARE = 0.75
+# Handlers that take this long on average get no prefetch.
+_SLOW_HANDLER_S = 1.0
+# The mean handler time covers at least this many handlers, two for each slot, and `_MIN_COVER_S` of all slots' time.
+_MIN_SAMPLES = 32
+# A finished handler, and the run timeout of a lease, count as recent for about this long.
+_RECENT_S = 1.0
+# Prefetching ends when no handler has finished for this long.
+_BURST_OVER_S = 2.0
 # How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, but it covers all
 # handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
-# A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
-# Such a worker saves up its free credit, and sends it in large *bulk grants*.
-_HIGH_THROUGHPUT_PER_SLOT = 4
-# Bounds on the size of a bulk grant. Smaller grants are not worth saving up for, and a larger one would not fit into
-# one lease.
-_MIN_BULK_GRANT = 128
-_MAX_BULK_GRANT = 4_000
-# The target is split into at least this many bulk grants, so that the executions of one grant run while the others are
-# in flight.
-_MIN_GRANTS_IN_FLIGHT = 3
 
 
 class CreditPolicy:
     """Computes the target: the number of executions that the worker should have leased or requested.
 
-    The target is `concurrency`, plus one for each execution that finished in the last half second, up to twice
-    `concurrency`. If even more executions than that finished, the target is their number. With a concurrency of 10 it
-    is 10 if nothing finished, 14 if 4 finished, 20 if 10 to 20 finished, and 500 if 500 finished. It never exceeds
-    `limit`, unless `concurrency` does.
+    The target is `concurrency`, plus what the slots can finish during one exchange. For example, 16 slots with handlers
+    of 200 ms finish 80 executions a second. If an exchange takes 0.4 s, the worker prefetches for 0.5 s, and the target
+    is 16 + 40. It never exceeds `limit`, unless `concurrency` does.
 
-    The wait for the next lease after a burst is not part of the half second. Otherwise a busy cluster would look like
-    slow handlers: the target would fall, and the smaller leases would make the cluster busier still.
+    The rate comes from the time for which slots were occupied, and not from the throughput. Otherwise a busy cluster
+    would look like slow handlers: the target would fall, and the smaller leases would make the cluster busier still.
 
     Only the event loop uses this class.
     """
@@ -49,34 +48,49 @@ class CreditPolicy:
         self._concurrency = concurrency
         self._limit = max(limit, concurrency)
         self._clock = clock
-        # (time without pauses, total of finished executions at that time), oldest first. Invariant: the deque is never
-        # empty, and after `target` at most its first sample is older than the window.
-        self._samples: deque[tuple[float, int]] = deque([(clock(), 0)])
-        # The length of all finished pauses, and when the current one began (None: there is none).
-        self._paused_s = 0.0
-        self._pause_began_s: float | None = None
-        # The total of finished executions when the worker last had no work.
-        self._completed_when_idle = 0
+        # The totals that `observe` got when a handler had last finished, and the time of that call.
+        self._finished = 0
+        self._occupied_s = 0.0
+        self._finished_s = clock()
+        # A number of handlers, and the slot time that they took. Both are scaled down as newer handlers are added.
+        self._samples = 0.0
+        self._samples_s = 0.0
+        # The exponentially decaying number of finished handlers. It bounds the prefetch, so that a few quick jobs do
+        # not make the worker ask for thousands.
+        self._recent = 0.0
+        # The shortest time for which a recent lease may wait for a slot, and when that lease arrived.
+        self._wait_s = math.inf
+        self._leased_s = clock()
         # `_lowered` stands in for `concurrency` until the monotonic time `_lowered_until_s`.
         self._lowered = concurrency
         self._lowered_until_s = clock()
 
-    def idle(self, completed: int) -> None:
-        """Records that no execution is waiting or running. It may be called repeatedly."""
-        if completed - self._completed_when_idle >= _MIN_BURST:
-            self._pause_began_s = self._clock()
-        self._completed_when_idle = completed
+    @property
+    def mean_handler_s(self) -> float:
+        """The slot time that a recent handler has taken on average; 0 if it is unknown."""
+        return self._samples_s / self._samples if self._samples else 0.0
 
-    def leased(self) -> None:
-        """Records that a lease has arrived."""
-        self._paused_s += self._current_pause_s()
-        self._pause_began_s = None
+    def observe(self, finished: int, occupied_s: float) -> None:
+        """Takes the running totals `RunnerPool.finished` and `RunnerPool.occupied_s`."""
+        if not (count := finished - self._finished):
+            return
+        now_s = self._clock()
+        quiet_s = now_s - self._finished_s
+        self._recent = count + (self._recent * math.exp(-quiet_s / _RECENT_S) if quiet_s < _BURST_OVER_S else 0.0)
+        samples = self._samples + count
+        # The lower bound avoids divisions by zero. The upper one lets the mean recover soon after a very long handler.
+        took_s = max(self._samples_s + occupied_s - self._occupied_s, 1e-9)
+        took_s = min(took_s, 2 * _SLOW_HANDLER_S * (samples + self._concurrency))
+        wanted = max(_MIN_SAMPLES, 2 * self._concurrency)
+        kept = min(1.0, max(wanted / samples, _MIN_COVER_S * self._concurrency / took_s))
+        self._samples, self._samples_s = samples * kept, took_s * kept
+        self._finished, self._occupied_s, self._finished_s = finished, occupied_s, now_s
 
-    def _current_pause_s(self) -> float:
-        return 0.0 if self._pause_began_s is None else min(self._clock() - self._pause_began_s, _MAX_PAUSE_S)
-
-    def _now_s(self) -> float:
-        return self._clock() - self._paused_s - self._current_pause_s()
+    def leased(self, shortest_run_timeout_ms: int) -> None:
+        """Records that a lease has arrived. A timeout of 0 means none."""
+        now_s, wait_s = self._clock(), longest_wait_s(shortest_run_timeout_ms)
+        if wait_s <= self._wait_s or now_s - self._leased_s > _RECENT_S:
+            self._wait_s, self._leased_s = wait_s, now_s
 
     def lower(self, count: int, *, least: int) -> None:
         """Computes the target for a while as if the worker had `count` fewer slots, but no fewer than `least`.
@@ -87,24 +101,20 @@ class CreditPolicy:
             self._lowered, self._lowered_until_s = self._concurrency, now_s + _LOWERED_S
         self._lowered = min(self._concurrency, max(self._lowered - count, least))
 
-    def reset(self, completed: int) -> None:
-        """Forgets the recent throughput, so that the target grows again from `concurrency`."""
-        self._samples = deque([(self._now_s(), completed)])
+    def reset(self) -> None:
+        """Forgets the handlers that have finished, so that the target grows again from `concurrency`."""
+        self._samples = self._samples_s = self._recent = 0.0
 
-    def target(self, completed: int) -> int:
-        """Returns the current target. `completed` is the number of executions finished since the worker started."""
-        now_s = self._now_s()
-        samples = self._samples
-        # One sample per 10 ms is precise enough, and bounds the size of the deque.
-        if now_s - samples[-1][0] >= 0.01:
-            samples.append((now_s, completed))
-        while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
-            samples.popleft()
-        recent = completed - samples[0][1]
-        slots = self._lowered if self._clock() < self._lowered_until_s else self._concurrency
-        # `recent` is the number of executions that finished in the last _WINDOW_S. With slow handlers it is about 0, so
-        # the target is just the concurrency, and the worker prefetches nothing.
-        return min(self._limit, max(slots + min(recent, slots), recent))
+    def target(self, *, interval_s: float = 0.0, confirm_s: float = 0.0) -> int:
+        """Returns the current target, given the node's exchange interval and the time that it takes to confirm."""
+        now_s, mean_s, wait_s = self._clock(), self.mean_handler_s, min(self._wait_s, _SLOW_HANDLER_S)
+        slots = self._lowered if now_s < self._lowered_until_s else self._concurrency
+        if not 0 < mean_s < wait_s or now_s - self._finished_s >= _BURST_OVER_S:
+            return slots
+        # A slot that becomes free just after an exchange waits for the Confirm, the interval, and then the lease.
+        cover_s = min(max(_COVER_MARGIN * (interval_s + 2 * confirm_s), _MIN_COVER_S), _WAIT_SHARE * wait_s)
+        prefetch = min(math.ceil(self._concurrency / mean_s * cover_s), int(self._recent))
+        return min(self._limit, slots + prefetch)
 
 
 @dataclass(slots=True)
@@ -117,6 +127,8 @@ class StreamCredit:
 
     granted: int = 0
     received: int = 0
+    # The latest `Credit.prefetch`.
+    prefetch: int = 0
 
     @property
     def outstanding(self) -> int:
@@ -130,48 +142,11 @@ class StreamCredit:
         self.received += count
         self.granted = max(self.granted, self.received)
 
-
-def bulk_grant_size(target: int, *, slots: int, streams: int) -> int:
-    """Returns the smallest grant that a high-throughput worker sends on a stream, or 0 for any other worker.
-
-    Each grant comes back as a lease, and finishing that lease frees the same amount of credit for the next grant.
-    Without a minimum, small grants would therefore stay small, and each costs the cluster a separate lease command.
-    """
-    grants = max(streams, _MIN_GRANTS_IN_FLIGHT)
-    # The part of the target beyond the slots is split evenly into `grants` grants. `distribute` rounds up, so the last
-    # stream may get up to `grants` less than an even part. The minimum is lowered by that much, or the last stream
-    # would get nothing.
-    size = min((target - slots) // grants - grants, _MAX_BULK_GRANT)
-    return size if size >= _MIN_BULK_GRANT and target >= _HIGH_THROUGHPUT_PER_SLOT * slots else 0
-
-
-def distribute(free: int, stream_credits: Sequence[StreamCredit], *, least: int = 1) -> list[StreamCredit]:
-    """Grants up to `free` more executions, so that the outstanding credit of the streams evens out.
-
-    Returns the credits that were raised. None is raised by less than `least`, because each grant costs a message.
-    """
-    by_need = sorted(stream_credits, key=lambda credit: credit.outstanding)[: max(1, free // least)]
-    level = _fill_level(free, by_need)
-    raised: list[StreamCredit] = []
-    for credit in by_need:
-        grant = min(free, level - credit.outstanding)
-        if grant < least:
-            break
-        credit.granted += grant
-        free -= grant
-        raised.append(credit)
-    return raised
-
-
-def _fill_level(free: int, by_need: Sequence[StreamCredit]) -> int:
-    """Returns the outstanding credit, rounded up, that the lowest streams reach when `free` is used to level them.
-
-    For example, outstanding credits of 0, 2 and 10 with `free=4` give 3. `by_need` is sorted in ascending order.
-    """
-    total = free
-    for count, credit in enumerate(by_need, start=1):
-        total += credit.outstanding
-        level = -(-total // count)
-        if count == len(by_need) or level <= by_need[count].outstanding:
-            return level
-    return 0
+    def change(self, outstanding: int, *, prefetch: int = 0) -> worker_pb2.WorkerMessage:
+        """Raises or lowers the outstanding credit, and returns the message that the caller must send."""
+        message = worker_pb2.WorkerMessage()
+        credit = message.credit
+        credit.withdraw = outstanding < self.outstanding
+        credit.total = self.granted = self.received + outstanding
+        credit.prefetch = self.prefetch = prefetch
+        return message

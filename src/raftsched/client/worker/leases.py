@@ -7,7 +7,7 @@ they omit.
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Protocol
 
@@ -56,14 +56,15 @@ class LeasedBlock(Block):
         self,
         batch: worker_pb2.LeaseBatch,
         *,
-        handlers: Sequence[Handler],
+        handlers: Mapping[int, Handler],
         ack_buffer: ResultSink,
         received_ms: int,
         received_s: float,
         calls: HandlerCalls | None = None,
+        kinds: Mapping[int, worker_pb2.JobKind] | None = None,
     ) -> None:
-        super().__init__(batch, received_ms=received_ms)
-        # `handlers[i]` runs the executions whose job settings are `batch.kinds[i]`.
+        super().__init__(batch, received_ms=received_ms, kinds=kinds)
+        # `handlers[i]` runs the executions whose job settings are `kinds[i]`.
         self.handlers = handlers
         self.ack_buffer = ack_buffer
         self.calls = calls
@@ -88,7 +89,7 @@ class LeasedBlock(Block):
     @cached_property
     def shortest_run_timeout_ms(self) -> int:
         """The shortest run timeout of the block's executions, or 0 if none has one."""
-        return min({kind.run_timeout_ms for kind in self.kinds} - {0}, default=0)
+        return min({kind.run_timeout_ms for kind in self.kinds.values()} - {0}, default=0)
 
     def handler(self, index: int) -> Handler:
         return self.handlers[self.kind_indexes[index] if self.kind_indexes else 0]

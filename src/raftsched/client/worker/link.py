@@ -4,6 +4,8 @@ The *session* is the worker's registration with the cluster. Heartbeats renew it
 *lapses* when it is about to expire, and the worker then stops its handlers. *Credit* is the number of executions that
 the worker allows the nodes to send. The *target* (credit.py) is how many it should have leased or requested in total.
 
+Results and credit go through one stream, the *home*, in exchanges that its node paces (exchanges.py).
+
 `Worker.serve` creates one `Link`. The link receives the events of every `NodeStream` and of the `RunnerPool`, and
 passes them to the current `Session`. Each stream starts with the worker's Hello and the node's Welcome, and the
 worker's Goodbye ends the session. The protocol is described in docs/worker-protocol.md.
@@ -22,7 +24,8 @@ from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
 from raftsched.client.worker.ack_buffer import ResultCounts, Route
-from raftsched.client.worker.credit import CreditPolicy, bulk_grant_size, distribute
+from raftsched.client.worker.credit import CreditPolicy
+from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.pool_listener import Running
@@ -39,10 +42,8 @@ logger = logging.getLogger(__name__)
 # The worker stops granting credit while the cluster has yet to confirm more results than this. Without a quorum,
 # further results would only pile up.
 _MAX_UNCONFIRMED = 65_536
-# A worker that sends no bulk grants (see `_request_work`) grants credit immediately once a stream can get a quarter of
-# its even part of the target. It grants any smaller remainder after `_CREDIT_WAIT_S`.
-_CREDIT_STEPS = 4
-_CREDIT_WAIT_S = 0.02
+# Credit normally travels with results. Credit for prefetching starts an exchange only at this share of the target.
+_GRANT_ALONE_SHARE = 0.5
 # After this many consecutive heartbeats without a response, all streams are reconnected, provided that the session is
 # close to expiry. The limit is a count and not a time, so that a pause of this process is not mistaken for unresponsive
 # nodes.
@@ -93,12 +94,15 @@ class Link:
         self.counts = ResultCounts()
         # Resolves to the first fatal error. `Worker.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
+        # The effective concurrency. If every handler needs a process, the process limit bounds it too.
+        self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
         self.pool = RunnerPool(
             concurrency=concurrency,
             processes=processes,
             listener=self,
             recycling=recycling,
             stuck_after_s=stuck_after_s,
+            slots=self._slots,
         )
         self._name = name
         # The worker replaces this tuple, from any thread, when a task that is defined late adds a queue.
@@ -107,18 +111,23 @@ class Link:
         # The number of handlers and the queues when `_announce_new_handlers` last ran, and when either last changed.
         self._announced = (len(handlers), self.queues)
         self._handlers_changed_s = 0.0
-        # The effective concurrency. If every handler needs a process, the process limit bounds it too.
-        self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
         self._processes = processes
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
         self._stalls = StallWatch(
-            self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, release=self._release_unstarted
+            self.pool,
+            slots=self._slots,
+            mean_handler_s=lambda: self._policy.mean_handler_s,
+            on_stall=self._stop_prefetching,
         )
         self._waits = WaitWatch(self.pool, self._release_long_waiting)
         self._calls = HandlerCalls(addresses, credentials, token)
         # One stream per address, for the life of the link. Each stream reconnects by itself.
         self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
-        # Round-robin cursors over the streams: one for results and releases, and one for heartbeats.
+        # None while no stream is usable. `_choose_home` runs whenever a stream's `usable` or `is_suspect` changes.
+        self._home: NodeStream | None = None
+        # Long-running handlers that the next exchange reports as started.
+        self._started: list[Running] = []
+        # Round-robin cursors over the streams: one for resent results, and one for heartbeats.
         self._route_cursor = 0
         self._heartbeat_cursor = 0
         # The number of periodic heartbeats sent since the last message from any node. A Confirm with `retry` does not
@@ -135,8 +144,9 @@ class Link:
         self._loop_watch: LoopWatch | None = None
         # Invariant: this event is set exactly while `session` is not None.
         self._opened = asyncio.Event()
-        # The timer that grants the remainder of the free credit; None if none is pending.
-        self._credit_timer: asyncio.TimerHandle | None = None
+        # The timer that starts the next exchange, and its time. None unless something waits for the home's pace.
+        self._exchange_timer: asyncio.TimerHandle | None = None
+        self._exchange_due_s = 0.0
 
     def start(self) -> None:
         self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
@@ -160,8 +170,8 @@ class Link:
     async def drain(self, grace: Coroutine[Any, Any, None]) -> None:
         """Stops taking work, lets handlers run until `grace` returns, reports all results and ends the session."""
         self._draining = True
-        self._withdraw_credit()
-        self._release_unstarted()
+        self._stop_prefetching()
+        self._plan_exchange()
         self.pool.announce_drain()
         if self.session is not None and self.pool.running:
             # An early heartbeat shows operators immediately that this worker is draining.
@@ -190,8 +200,7 @@ class Link:
     async def close(self) -> None:
         """Closes all streams and cancels all handlers immediately. Unconfirmed results are discarded."""
         self._draining = True
-        if self._credit_timer is not None:
-            self._credit_timer.cancel()
+        self._cancel_exchange_timer()
         tasks = [*self._stream_tasks.values()]
         if self._maintenance_task is not None:
             tasks.append(self._maintenance_task)
@@ -217,6 +226,7 @@ class Link:
             handlers=self._handlers.hello_names,
             cluster_id=self._cluster_id,
             sends_receipts=True,
+            uses_exchanges=True,
         )
 
     def welcomed(self, stream: NodeStream, welcome: worker_pb2.Welcome, hello_s: float) -> None:
@@ -227,7 +237,8 @@ class Link:
                 handlers=self._handlers,
                 pool=self.pool,
                 choose_route=self._choose_route,
-                on_flush=self._request_work,
+                on_flush=self._plan_exchange,
+                on_ready=self._plan_exchange,
                 counts=self.counts,
                 calls=self._calls,
             )
@@ -245,10 +256,10 @@ class Link:
             # This stream's Hello listed an outdated set of handlers, so the stream must reconnect.
             stream.half_close()
             return
+        self._choose_home()
         self.session.route_gained()
-        if self.session.heartbeat_due_s() <= time.monotonic():
+        if stream.is_suspect or self.session.heartbeat_due_s() <= time.monotonic():
             self._send_heartbeat_on(self.session, stream)
-        self._request_work()
 
     def received(self, stream: NodeStream, message: worker_pb2.ServerMessage) -> None:
         kind = message.WhichOneof("message")
@@ -266,13 +277,15 @@ class Link:
             stream.credit.receive(len(message.lease_batch.execution_ids))
             if self._draining:
                 session.release(message.lease_batch.token, message.lease_batch.execution_ids)
-            else:
-                self._policy.leased()
-                session.take(message.lease_batch)
-                self._stalls.update()
+            elif (block := session.take(message.lease_batch, stream.kinds)) is not None:
+                self._policy.leased(block.shortest_run_timeout_ms)
+                self._stalls.start()
                 self._waits.start()
         elif kind == "confirm":
-            if not message.confirm.retry:
+            if message.confirm.retry:
+                self._set_suspect(stream, is_suspect=True)
+            else:
+                stream.note_response()
                 stream.confirmed()
             session.ack_buffer.confirm(stream, message.confirm)
         elif kind == "renewed":
@@ -283,7 +296,23 @@ class Link:
         elif kind == "drain":
             logger.info("node %d is shutting down", stream.node, extra={"node": stream.node})
             stream.half_close()
-            self._request_work()
+            self._choose_home()
+
+    def received_all(self, stream: NodeStream) -> None:
+        if stream is self._home:
+            self._plan_exchange()
+
+    def fill_exchange(self, stream: NodeStream) -> None:
+        session = self.session
+        if stream is not self._home or session is None or self._said_goodbye:
+            return
+        self._cancel_exchange_timer()
+        if self._started:
+            session.report_started(stream, self._started)
+            self._started.clear()
+        if self._may_grant(session):
+            self._grant(session, stream)
+        session.ack_buffer.flush()
 
     def _on_renewed(self, stream: NodeStream, session: Session) -> None:
         """Records that a heartbeat was acknowledged on this stream.
@@ -293,15 +322,17 @@ class Link:
         hung, and abort healthy streams.
         """
         stream.note_response()
+        self._set_suspect(stream, is_suspect=False)
         if time.monotonic() - session.renewed_s > 2 * session.heartbeat_interval_s:
             for other in self._streams:
                 other.forget_pending_heartbeat()
 
     def ended(self, stream: NodeStream) -> None:
         self._connected_s = time.monotonic()
+        self._choose_home()
         if self.session is not None:
+            self._started.clear()
             self.session.route_lost(stream)
-            self._request_work()
 
     def refused(self, stream: NodeStream, error: RaftschedError) -> None:
         logger.error("%s refuses this worker: %s", stream.address, error)
@@ -331,8 +362,11 @@ class Link:
         return self.session.started_after_s if self.session is not None else 0.0
 
     def report_started(self, running: Sequence[Running]) -> None:
-        if self.session is None or not self.session.report_started(running):
+        if self._home is None:
             self.pool.report_again()
+        else:
+            self._started += running
+            self._plan_exchange()
 
     def check_clock(self) -> None:
         if self.session is not None:
@@ -348,22 +382,36 @@ class Link:
                 )
             )
 
-    def _choose_route(self, avoid: Route | None) -> NodeStream | None:
-        """Returns the usable stream with the shortest send queue, or None if no stream is usable.
+    def _preferred_streams(self, avoid: Route | None = None) -> list[NodeStream]:
+        """Returns the session's usable streams except `avoid`. Suspect ones are left out, unless all are suspect."""
+        usable = [one for one in self._streams if one.usable and one.session is self.session and one is not avoid]
+        return [stream for stream in usable if not stream.is_suspect] or usable
 
-        Ties are broken round-robin. `avoid` is returned only if it is the only usable stream.
-        """
-        streams = [stream for stream in self._streams if stream.usable]
-        others = [stream for stream in streams if stream is not avoid]
-        candidates = others or streams
-        if not candidates:
-            return None
+    def _choose_home(self) -> None:
+        """Applies rule W46. Session ids are consecutive, so workers spread evenly over the nodes."""
+        former, streams = self._home, sorted(self._preferred_streams(), key=lambda stream: stream.node)
+        self._home = streams[self.session.id % len(streams)] if streams and self.session is not None else None
+        if former is not self._home:
+            self._cancel_exchange_timer()
+            if former is not None and former.usable and former.credit.outstanding:
+                former.send(former.credit.change(0))
+        self._plan_exchange()
+
+    def _set_suspect(self, stream: NodeStream, *, is_suspect: bool) -> None:
+        if stream.is_suspect != is_suspect:
+            stream.is_suspect = is_suspect
+            self._choose_home()
+
+    def _choose_route(self, avoid: Route | None) -> NodeStream | None:
+        """Returns the home, or None if no stream is usable. If the home is `avoid`, any other stream is preferred."""
+        if avoid is not self._home or not (others := self._preferred_streams(avoid)):
+            return self._home
         self._route_cursor += 1
-        start = self._route_cursor % len(candidates)
-        return min(candidates[start:] + candidates[:start], key=lambda stream: stream.queued)
+        return others[self._route_cursor % len(others)]
 
     def _lose_session(self, session: Session) -> None:
-        self.session = None
+        self.session = self._home = None
+        self._started.clear()
         self._opened.clear()
         logger.error("session %d is lost: stopping its handlers", session.id, extra={"session": session.id})
         session.end()
@@ -375,26 +423,73 @@ class Link:
         if session is self.session:
             session.lapse()
 
-    def _request_work(self) -> None:
-        """Grants credit for the worker's free capacity.
+    def _plan_exchange(self) -> None:
+        """Starts an exchange with the home if there is anything to say, or schedules it by rule W45.
 
-        A worker with a high throughput saves up its credit, and sends only *bulk grants* of at least `bulk_grant_size`.
-        Any other worker sends large grants immediately, and the remainder after a short delay; see `_CREDIT_STEPS`.
+        Urgent messages do not come here. They are sent at once, and `fill_exchange` adds everything that was waiting.
         """
-        self._stalls.update()
-        streams = sum(stream.usable for stream in self._streams)
-        if streams and (least := bulk_grant_size(self._target(), slots=self._slots, streams=streams)):
-            self._grant(least)
-        elif streams and self._credit_timer is None and self._free_credit() > 0:
-            self._grant(max(1, self._target() // (_CREDIT_STEPS * streams)))
-            if self._free_credit() > 0:
-                self._credit_timer = asyncio.get_running_loop().call_later(_CREDIT_WAIT_S, self._grant_rest)
+        session, home = self.session, self._home
+        if session is None or home is None:
+            return
+        buffer = session.ack_buffer
+        credit = self._credit_to_send(session, home)
+        if not (buffer.is_ready or self._started or credit):
+            return
+        due_s = min(home.pace.due_s(awaits_confirm=buffer.has_unconfirmed_on(home)), buffer.send_by_s)
+        wait_s = due_s - time.monotonic()
+        if wait_s <= 0 or self._draining or credit >= FULL_EXCHANGE:
+            home.start_exchange()
+        elif self._exchange_timer is None or due_s != self._exchange_due_s:
+            self._cancel_exchange_timer()
+            self._exchange_due_s = due_s
+            self._exchange_timer = asyncio.get_running_loop().call_later(wait_s, home.start_exchange)
 
-    def _target(self) -> int:
-        if not self.pool.unfinished:
-            self._policy.idle(self.pool.finished)
-        target = self._policy.target(self.pool.finished)
-        return target if self._stalls.may_prefetch else min(target, self._slots)
+    def _cancel_exchange_timer(self) -> None:
+        if self._exchange_timer is not None:
+            self._exchange_timer.cancel()
+            self._exchange_timer = None
+
+    def _may_grant(self, session: Session) -> bool:
+        buffer = session.ack_buffer
+        return not (session.lapsed or self._draining or buffer.is_backed_up or buffer.unconfirmed > _MAX_UNCONFIRMED)
+
+    def _credit_to_send(self, session: Session, home: NodeStream) -> int:
+        """Returns how much credit the worker can grant, or 0 if that can wait for the next results."""
+        if not self._may_grant(session):
+            return 0
+        buffer, target = session.ack_buffer, self._target(session, home)
+        taken = self.pool.unfinished + self._outstanding()
+        free = max(0, target - taken)
+        if buffer.is_ready or free >= target * _GRANT_ALONE_SHARE:
+            return free
+        if buffer.pending:
+            return 0
+        return free if free and taken < self._slots else len(self._lacking_credit(home, target))
+
+    def _lacking_credit(self, home: NodeStream, target: int) -> list[NodeStream]:
+        """Returns the other streams that should get a credit of 1, so that a lone job starts on its own node (W46)."""
+        if home.pace.interval_s:
+            return []
+        others = [one for one in self._streams if one is not home and one.usable and one.uses_exchanges]
+        # One free slot is reserved for the home.
+        spare = min(target, self._slots) - self.pool.unfinished - 1 - sum(one.credit.outstanding for one in others)
+        return [one for one in others if not (one.credit.outstanding or one.is_suspect)][: max(0, spare)]
+
+    def _grant(self, session: Session, home: NodeStream) -> None:
+        """Grants credit up to the target. The home's credit is lowered only to make room for that of other streams."""
+        target, credit = self._target(session, home), home.credit
+        lacking = self._lacking_credit(home, target)
+        for stream in lacking:
+            stream.send(stream.credit.change(1))
+        taken = self.pool.unfinished + self._outstanding() - credit.outstanding
+        wanted = max(target - taken, credit.outstanding - len(lacking), 0)
+        prefetch = max(0, min(wanted, taken + wanted - self._slots))
+        if wanted != credit.outstanding or prefetch < min(credit.prefetch, wanted):
+            home.send(credit.change(wanted, prefetch=prefetch))
+
+    def _target(self, session: Session, home: NodeStream) -> int:
+        self._policy.observe(self.pool.finished, self.pool.occupied_s())
+        return self._policy.target(interval_s=home.pace.interval_s, confirm_s=session.ack_buffer.confirm_s)
 
     def _outstanding(self) -> int:
         return sum(stream.credit.outstanding for stream in self._streams if stream.usable)
@@ -403,13 +498,17 @@ class Link:
         """Withdraws all unused credit from the nodes."""
         for stream in self._streams:
             if stream.usable and stream.credit.outstanding:
-                stream.credit.granted = stream.credit.received
-                credit = worker_pb2.Credit(total=stream.credit.granted, withdraw=True)
-                stream.send(worker_pb2.WorkerMessage(credit=credit))
+                stream.send(stream.credit.change(0))
 
-    def _release_unstarted(self) -> None:
-        if self.session is not None:
-            self.session.release_unstarted()
+    def _stop_prefetching(self) -> int:
+        """Releases all unstarted executions, and returns their number.
+
+        The credit is withdrawn first, or they would come back to this worker.
+        """
+        self._policy.observe(self.pool.finished, self.pool.occupied_s())
+        self._policy.reset()
+        self._withdraw_credit()
+        return 0 if self.session is None else self.session.release_unstarted()
 
     def _announce_new_handlers(self) -> None:
         """Reconnects all streams if handlers or queues were added since the last call.
@@ -423,34 +522,7 @@ class Link:
             self._withdraw_credit()
             for stream in self._streams:
                 stream.half_close()
-
-    def _free_credit(self) -> int:
-        """Returns how much more credit the worker may grant now. Zero or less means none."""
-        session = self.session
-        if session is None or session.lapsed or self._draining:
-            return 0
-        if session.ack_buffer.is_backed_up or session.ack_buffer.unconfirmed > _MAX_UNCONFIRMED:
-            return 0
-        free = self._target() - self.pool.unfinished - self._outstanding()
-        # Each grant costs a lease and a Raft entry. A worker that has plenty of executions waiting therefore saves up
-        # its credit for a larger grant.
-        return 0 if self.pool.has_backlog(free) else free
-
-    def _grant_rest(self) -> None:
-        self._credit_timer = None
-        self._grant(1)
-
-    def _grant(self, least: int) -> None:
-        free = self._free_credit()
-        streams = [stream for stream in self._streams if stream.usable]
-        if free <= 0 or not streams:
-            return
-        raised = distribute(free, [stream.credit for stream in streams], least=least)
-        for stream in streams:
-            if any(credit is stream.credit for credit in raised):
-                message = worker_pb2.WorkerMessage()
-                message.credit.total = stream.credit.granted
-                stream.send(message)
+            self._choose_home()
 
     async def _maintain(self) -> None:
         """Runs the periodic duties: heartbeats, resending results, dropping dead streams and adjusting the credit."""
@@ -469,10 +541,10 @@ class Link:
             self._probe_slow_streams(session, now_s)
             self._drop_silent_streams(session, now_s)
             self._announce_new_handlers()
-            if self._outstanding() > 2 * self._target():
+            if self._home is not None and self._outstanding() > 2 * self._target(session, self._home):
                 # The target has dropped far below the unused credit, which was granted during a burst that is now over.
                 self._withdraw_credit()
-            self._request_work()
+            self._plan_exchange()
             # Without a usable stream the heartbeat stays overdue. The lower bound prevents a busy loop then.
             wait_s = max(session.heartbeat_due_s() - now_s, session.heartbeat_timeout_s / 4)
             if not session.lapsed:
@@ -511,7 +583,10 @@ class Link:
         session.heartbeat(stream, draining=self._draining)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
-        """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive."""
+        """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive.
+
+        If that heartbeat gets no response either, the next one is due early and goes to another node.
+        """
         for stream in self._streams:
             slow = session.ack_buffer.has_unconfirmed_on(stream, now_s - session.heartbeat_timeout_s)
             if slow and stream.usable and stream.heartbeat_pending_since_s is None:
@@ -524,21 +599,17 @@ class Link:
             if since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:
                 logger.warning("node %d is not responding", stream.node, extra={"node": stream.node})
                 stream.heartbeat_pending_since_s = None
+                self._set_suspect(stream, is_suspect=True)
                 stream.abort()
 
     def _release_long_waiting(self) -> None:
-        """Releases all unstarted executions. The credit is lowered first, or they would come back to this worker."""
-        if self.session is not None:
-            self._policy.reset(self.pool.finished)
-            if backlog := self.pool.awaiting_process:
-                # These executions wait for a process, not for a slot, so request fewer. Keep enough credit for each
-                # process to get its next execution.
-                self._policy.lower(backlog, least=self.pool.running + self._processes)
-            self.pool.skip_ramp()
-            self._withdraw_credit()
-            count = self.session.release_unstarted()
-            logger.debug("released %d executions: no handler slot or process became free in time", count)
-            self._request_work()
+        if backlog := self.pool.awaiting_process:
+            # These executions wait for a process, not for a slot, so request fewer. Keep enough credit for each process
+            # to get its next execution.
+            self._policy.lower(backlog, least=self.pool.running + self._processes)
+        self.pool.skip_ramp()
+        count = self._stop_prefetching()
+        logger.debug("released %d executions: no handler slot or process became free in time", count)
 
     async def _say_goodbye(self, session: Session) -> None:
         """Waits for outstanding confirmations, then ends the session with Goodbye on one stream."""

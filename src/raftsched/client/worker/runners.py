@@ -89,7 +89,14 @@ class RunnerPool:
         listener: PoolListener,
         recycling: Recycling | None = None,
         stuck_after_s: float = DEFAULT_STUCK_AFTER_S,
+        slots: int | None = None,
     ) -> None:
+        # The number of handlers that can run at once. It is below `concurrency` if they all need a process.
+        self._slots = slots or concurrency
+        # The total that `occupied_s` last returned, the time of that call, and the slots that were occupied then.
+        self._occupied_s = 0.0
+        self._measured_s = 0.0
+        self._occupied = 0
         # The total of executions added to the pool, minus those that were dropped before they started.
         self._accepted = 0
         # The total of executions whose handlers have ended, with any outcome.
@@ -164,12 +171,17 @@ class RunnerPool:
         """Reads the monotonic clock by which run timeouts are measured. `raftsched.testing` overrides it."""
         return time.monotonic()
 
-    def has_backlog(self, count: int) -> bool:
-        """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`.
+    def occupied_s(self) -> float:
+        """Updates and returns the total time for which slots have been occupied.
 
-        The worker then has enough work to postpone a request for `count` more executions.
+        An execution occupies a free slot even while it waits for the CPU. So 100 slots do not seem a hundred times as
+        fast as one, if their handlers compute. The pool calls this when work arrives or is released, and when a runner
+        exits, which keeps the measurement off the hot path.
         """
-        return self.unfinished - self._concurrency > max(count, _MIN_BACKLOG)
+        now_s = self.now_s()
+        self._occupied_s += self._occupied * (now_s - self._measured_s)
+        self._measured_s, self._occupied = now_s, min(self.unfinished, self._slots)
+        return self._occupied_s
 
     def is_streaming(self, results: int) -> bool:
         """Whether executions wait for a slot, and their number plus `results` exceeds `_MIN_BACKLOG`.
@@ -186,6 +198,7 @@ class RunnerPool:
     def add(self, block: LeasedBlock) -> None:
         """Queues the block's executions, which start as slots become free."""
         self._accepted += block.count - len(block.dropped)
+        self.occupied_s()
         self._has_sentry = sentry.is_active()
         block.draining = self._draining
         self._waiting.append(block)
@@ -227,6 +240,7 @@ class RunnerPool:
             self._accepted -= len(indexes)
         self._awaiting_process.clear()
         self._waiting.clear()
+        self.occupied_s()
         return list(dropped.items())
 
     def waiting(self) -> list[tuple[LeasedBlock, range]]:
@@ -395,6 +409,7 @@ class RunnerPool:
 
     def _runner_ended(self, runner: Runner) -> None:
         self._runners.discard(runner)
+        self.occupied_s()
         if not self._spawn_soon:
             self._spawn()
         if not self._runners and not self._waiting and not self._awaiting_process:

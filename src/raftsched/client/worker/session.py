@@ -80,6 +80,7 @@ class Session:
         on_flush: Callable[[], None],
         counts: ResultCounts,
         calls: HandlerCalls,
+        on_ready: Callable[[], None] | None = None,
     ) -> None:
         self.id = welcome.session
         self._calls = calls
@@ -115,6 +116,7 @@ class Session:
             choose_route=choose_route,
             on_resolved=self._leases.resolve,
             on_flush=on_flush,
+            on_ready=on_ready,
             counts=counts,
             is_streaming=pool.is_streaming,
             is_idle=lambda: not pool.unfinished,
@@ -201,19 +203,23 @@ class Session:
         if forgotten:
             logger.warning("%d results were not confirmed: these executions run again", forgotten)
 
-    def take(self, batch: worker_pb2.LeaseBatch) -> None:
-        """Accepts a lease, and queues its executions in the pool.
+    def take(self, batch: worker_pb2.LeaseBatch, stream_kinds: Sequence[worker_pb2.JobKind] = ()) -> LeasedBlock | None:
+        """Accepts a lease, and queues its executions in the pool. Returns None if the lease is ignored.
 
-        Duplicate and already cancelled executions are dropped.
+        Duplicate and already cancelled executions are dropped. `stream_kinds` is `NodeStream.kinds`.
         """
         self.check_suspend()
         if self.lapsed or not batch.execution_ids:
             # A lease that is empty, or arrives while the session may have expired, is ignored. The next heartbeat omits
             # its fencing token, so the cluster takes it back.
-            return
+            return None
+        table = stream_kinds or batch.kinds
+        kinds = {index: table[index] for index in set(batch.kind_indexes[:] or (0,))}
+        handlers = self._handlers.all_for([kind.handler for kind in kinds.values()])
         block = LeasedBlock(
             batch,
-            handlers=self._handlers.all_for([kind.handler for kind in batch.kinds]),
+            kinds=kinds,
+            handlers=dict(zip(kinds, handlers, strict=True)),
             ack_buffer=self.ack_buffer,
             received_ms=int(time.time() * 1000),
             received_s=self._pool.now_s(),
@@ -225,6 +231,7 @@ class Session:
             block.dropped.update(index for index, execution_id in enumerate(block.ids) if execution_id in unwanted)
             self._leases.resolve(block, len(block.dropped))
         self._pool.add(block)
+        return block
 
     def release(self, token: int, executions: Sequence[int]) -> None:
         """Releases leased executions to the cluster without running them."""
@@ -278,11 +285,8 @@ class Session:
                     _RELEASE_DROPPED_AFTER_S, self.release, cancel.token, [cancel.execution_id]
                 )
 
-    def report_started(self, running: Sequence[Running]) -> bool:
-        """Sends Started messages for long-running handlers. Returns False if no node is connected."""
-        route = self._choose_route(None)
-        if route is None:
-            return False
+    def report_started(self, route: Route, running: Sequence[Running]) -> None:
+        """Sends Started messages for long-running handlers."""
         by_start: dict[int, list[Running]] = {}
         for item in running:
             by_start.setdefault(item.started_ms // _STARTED_TOGETHER_MS, []).append(item)
@@ -292,7 +296,6 @@ class Session:
             for item in items:
                 message.started.leases.add(token=item.block.token, execution_ids=[item.block.ids[item.index]])
             route.send(message)
-        return True
 
     def route_lost(self, route: Route) -> None:
         """Resends the results, releases and Started reports that may have been lost with a stream."""

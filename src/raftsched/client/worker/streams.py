@@ -7,6 +7,7 @@ docs/worker-protocol.md describes the messages.
 
 import asyncio
 import contextlib
+import copy
 import logging
 import random
 import re
@@ -24,6 +25,7 @@ from raftsched.client.transport.network import translate_proxy_error, unreachabl
 from raftsched.client.transport.stubs import Metadata
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import StreamCredit
+from raftsched.client.worker.exchanges import Pace, take_exchange
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
@@ -63,7 +65,14 @@ class StreamOwner(Protocol):
     def welcomed(self, stream: "NodeStream", welcome: worker_pb2.Welcome, hello_s: float) -> None:
         """Called when the node accepts the Hello that was sent at `hello_s`, by the monotonic clock."""
 
-    def received(self, stream: "NodeStream", message: worker_pb2.ServerMessage) -> None: ...
+    def received(self, stream: "NodeStream", message: worker_pb2.ServerMessage) -> None:
+        """Called for each bare message, and for each part of an exchange."""
+
+    def received_all(self, stream: "NodeStream") -> None:
+        """Called after a bare message, and after the last part of an exchange."""
+
+    def fill_exchange(self, stream: "NodeStream") -> None:
+        """Called before the stream writes. Whatever the owner sends now travels with the queued messages."""
 
     def ended(self, stream: "NodeStream") -> None:
         """Called when a stream ends that had been accepted with a Welcome."""
@@ -89,8 +98,8 @@ class NodeStream:
     3. `is_half_closed`: after `half_close`, the queued messages are written and the node sends its last responses.
     4. Ended, from any state: `_close` resets the connection's state, and `run` reconnects after a backoff.
 
-    Invariant: the credit and the send queue belong to one connection, and are reset when it ends. The owner resends
-    whatever must not be lost.
+    Invariant: the credit, the pace, the kinds and the send queue belong to one connection, and the next one starts
+    without them. The owner resends whatever must not be lost.
     """
 
     def __init__(
@@ -103,6 +112,14 @@ class NodeStream:
         self.session: Session | None = None
         # How many executions the worker has allowed the node to send on this connection, and how many have arrived.
         self.credit = StreamCredit()
+        # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
+        self.uses_exchanges = False
+        self.pace = Pace()
+        # The kinds of the latest LeaseBatch, including its `known_kinds`. Empty without exchanges.
+        self.kinds: list[worker_pb2.JobKind] = []
+        # Whether the node has hung or lacked a quorum, and has not renewed the session since. The owner sets it. It
+        # outlasts the connection, because a node without a quorum may still accept a Hello.
+        self.is_suspect = False
         # When the oldest heartbeat without a response was sent on this stream; None if there is none. The owner sets
         # it, and aborts the stream if it gets too old while other streams respond.
         self.heartbeat_pending_since_s: float | None = None
@@ -144,20 +161,16 @@ class NodeStream:
         """Whether the stream is only waiting for the node's last responses."""
         return self._welcomed and self._half_closed
 
-    @property
-    def queued(self) -> int:
-        """The number of messages waiting to be written.
-
-        It needs no limit, because the worker leases only a bounded number of executions to report on.
-        """
-        return len(self._queue)
-
     def send(self, message: worker_pb2.WorkerMessage) -> None:
         """Queues a serialized copy of the message, so the caller may change the message afterwards."""
         kind = message.WhichOneof("message") or ""
         self._queue.append((kind, message.SerializeToString()))
         if kind == "heartbeat":
             self._queue = deque(sorted(self._queue, key=lambda entry: entry[0] in _OVERTAKEN))
+        self._wake.set()
+
+    def start_exchange(self) -> None:
+        """Makes the stream call `StreamOwner.fill_exchange` and write, as soon as it can. `send` does that too."""
         self._wake.set()
 
     def note_response(self) -> None:
@@ -270,15 +283,29 @@ class NodeStream:
             await self._handshake(call)
             writer = asyncio.create_task(self._write(call))
             while isinstance(message := await call.read(), worker_pb2.ServerMessage):
-                if message.lease_batch.wants_receipt:
-                    self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=message.lease_batch.token)))
-                self._owner.received(self, message)
+                if message.HasField("exchange"):
+                    self.pace.interval_s = message.exchange.interval_ms / 1000
+                    for part in message.exchange.messages:
+                        self._receive(part)
+                else:
+                    self._receive(message)
+                self._owner.received_all(self)
         finally:
             call.cancel()
             if writer is not None:
                 writer.cancel()
                 await asyncio.wait((writer,))
             self._close()
+
+    def _receive(self, message: worker_pb2.ServerMessage) -> None:
+        if message.HasField("lease_batch"):
+            batch = message.lease_batch
+            if self.uses_exchanges:
+                # A kind that is not copied would keep its whole message in memory, with all payloads.
+                self.kinds[batch.known_kinds :] = map(copy.deepcopy, batch.kinds)
+            if batch.wants_receipt:
+                self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=batch.token)))
+        self._owner.received(self, message)
 
     async def _handshake(self, call: "_Call") -> None:
         if self._owner.session is not None:
@@ -309,7 +336,8 @@ class NodeStream:
         self._welcomed_s = time.monotonic()
         self._logged_cause = ""
         self.node = response.welcome.node
-        self.credit = StreamCredit()
+        self.uses_exchanges = response.welcome.uses_exchanges
+        self.credit, self.pace, self.kinds = StreamCredit(), Pace(), []
         self.note_response()
         self._owner.welcomed(self, response.welcome, hello_s)
 
@@ -318,11 +346,15 @@ class NodeStream:
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             while True:
                 await self._wake.wait()
+                self._owner.fill_exchange(self)
                 self._wake.clear()
+                # Messages that are queued during a write wait for the next iteration, which fills their exchange.
                 while self._queue:
-                    _, data = self._queue.popleft()
-                    await call.write(data)
-                if self._half_closed:
+                    self.pace.sent(time.monotonic())
+                    await call.write(take_exchange(self._queue) if self.uses_exchanges else self._queue.popleft()[1])
+                    if self._wake.is_set():
+                        break
+                if self._half_closed and not self._queue:
                     await call.done_writing()
                     return
 

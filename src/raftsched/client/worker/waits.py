@@ -57,11 +57,13 @@ class WaitWatch:
 
 def _is_overdue(block: LeasedBlock, indexes: Iterable[int], waited_s: float) -> bool:
     """Whether any of these executions has waited too long. Normally the block's age alone decides."""
-    if waited_s <= _MIN_WAIT_S or waited_s <= _longest_wait_s(block.shortest_run_timeout_ms):
+    if waited_s <= longest_wait_s(block.shortest_run_timeout_ms):
         return False
     kinds = {block.kind_indexes[index] if block.kind_indexes else 0 for index in indexes if index not in block.dropped}
-    return any(waited_s > _longest_wait_s(block.kinds[kind].run_timeout_ms) for kind in kinds)
+    return any(waited_s > longest_wait_s(block.kinds[kind].run_timeout_ms) for kind in kinds)
 
 
-def _longest_wait_s(run_timeout_ms: int) -> float:
-    return min(_MAX_WAIT_S, run_timeout_ms / 1000 * _RUN_TIMEOUT_SHARE) if run_timeout_ms else _MAX_WAIT_S
+def longest_wait_s(run_timeout_ms: int) -> float:
+    """Returns how long an execution with this run timeout (0: none) may wait."""
+    share_s = run_timeout_ms / 1000 * _RUN_TIMEOUT_SHARE if run_timeout_ms else _MAX_WAIT_S
+    return max(_MIN_WAIT_S, min(_MAX_WAIT_S, share_s))

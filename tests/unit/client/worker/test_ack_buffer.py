@@ -33,7 +33,7 @@ async def test_results_buffered_during_an_outage_are_sent_in_few_messages() -> N
     ack_buffer = AckBuffer(choose_route=choose, on_resolved=resolve, on_flush=lambda: None, counts=counts)
     blocks = [
         LeasedBlock(
-            worker_pb2.LeaseBatch(token=token), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+            worker_pb2.LeaseBatch(token=token), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
         )
         for token in (1, 2)
     ]
@@ -84,7 +84,7 @@ async def test_streaming_results_delay_the_flush_for_a_bounded_time_but_not_the_
         is_streaming=lambda count: count < 3,
     )
     block = LeasedBlock(
-        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+        worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
     )
     ack_buffer.succeeded(block, 1, 1_000, 2_000)
     await asyncio.wait_for(flushed.wait(), DEADLINE_S)
@@ -101,7 +101,7 @@ async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirm
         is_idle=lambda: True,
     )
     block = LeasedBlock(
-        worker_pb2.LeaseBatch(token=1), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
+        worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
     )
     loop = asyncio.get_running_loop()
     for execution in (1, 2):

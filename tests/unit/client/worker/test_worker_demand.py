@@ -1,12 +1,13 @@
 """A worker requests only executions that it has handlers for and can start soon."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 
 import pytest
 
 from raftsched.client import Context, Worker
-from raftsched.client.worker import stalls
+from raftsched.client.worker import credit, stalls
 from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
@@ -30,11 +31,6 @@ class Setup:
     def unused_credit(self) -> int:
         return sum(max(0, connection.credit - connection.sent) for connection in self.cluster.connections)
 
-    @property
-    def stall_checks(self) -> int:
-        """The number of consecutive checks that found the worker stalled."""
-        return self.worker._link._stalls._checks
-
     async def burst(self) -> None:
         entries = self.cluster.add("short", 200)
         await self.cluster.until(lambda: self.cluster.states(entries) == {"SUCCEEDED"})
@@ -42,7 +38,7 @@ class Setup:
 
 @pytest.fixture
 async def setup(monkeypatch: pytest.MonkeyPatch, clock: WorkerClock) -> AsyncIterator[Setup]:  # noqa: ARG001
-    monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 0.005)
+    monkeypatch.setattr(stalls, "_MIN_CHECK_INTERVAL_S", 0.005)
     async with ScriptedCluster() as cluster:
         setup = Setup(cluster)
         async with serving(setup.worker):
@@ -64,13 +60,14 @@ async def test_a_stalled_worker_withdraws_its_credit_and_releases_waiting_execut
     await cluster.until(lambda: short.state == "SUCCEEDED")
 
 
-async def test_the_credit_of_a_burst_is_withdrawn_afterwards(setup: Setup) -> None:
+async def test_the_credit_of_a_burst_is_withdrawn_afterwards(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
     await setup.burst()
-    await setup.cluster.until(lambda: any(credit.withdraw for credit in setup.cluster.all_messages("credit")))
+    monkeypatch.setattr(credit, "_BURST_OVER_S", 0.0)
+    await setup.cluster.until(lambda: any(grant.withdraw for grant in setup.cluster.all_messages("credit")))
     await setup.cluster.until(lambda: 1 <= setup.unused_credit <= 2)
 
 
-async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(setup: Setup, clock: WorkerClock) -> None:
+async def test_prefetched_work_is_kept_for_three_mean_handler_times(setup: Setup, clock: WorkerClock) -> None:
     cluster = setup.cluster
     cluster.nodes[0].idle = True
     first, second, third = cluster.add("long", 3)
@@ -79,10 +76,10 @@ async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(setup
     clock.now_s += 0.1
     setup.may_end.release()
     await cluster.until(lambda: first.state == "SUCCEEDED")
+    began_s = time.monotonic()
     cluster.lease_to(cluster.connections[0], [second, third])
-    await cluster.until(lambda: setup.stall_checks >= 20 or len(cluster.released) > 1)
-    assert cluster.released == [second.id]
-    await cluster.until(lambda: clock.advance() and cluster.released == [second.id, third.id])
+    await cluster.until(lambda: cluster.released == [second.id, third.id])
+    assert time.monotonic() - began_s > 0.29
 
 
 async def test_hello_names_the_handlers_also_those_registered_later(setup: Setup) -> None:
