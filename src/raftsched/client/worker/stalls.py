@@ -26,7 +26,7 @@ class StallWatch:
     """
 
     def __init__(
-        self, pool: RunnerPool, *, slots: int, mean_handler_s: Callable[[], float], on_stall: Callable[[], None]
+        self, pool: RunnerPool, *, slots: int, mean_handler_s: Callable[[], float], on_stall: Callable[[], object]
     ) -> None:
         self._pool = pool
         self._slots = slots

@@ -5,6 +5,11 @@ import pytest
 from raftsched.client.worker.credit import CreditPolicy
 
 
+@pytest.fixture
+def _never_release_waiting_work() -> None:
+    """Overrides the shared fixture, because the policy depends on the real limits of a wait."""
+
+
 class Clock:
     def __init__(self) -> None:
         self.now_s = 100.0
