@@ -30,7 +30,7 @@ from raftsched.api.jobs.creation import convert_request
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
-from raftsched.dispatch.lease_loop import MAX_FREE_CREDIT
+from raftsched.dispatch.lease_planner import MAX_FREE_CREDIT
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits

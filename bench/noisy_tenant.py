@@ -6,7 +6,7 @@ Tenant A has `--jobs` one-off jobs that are due at the same time, and a concurre
 on, tenant B has 100 jobs due per second, for one minute. The program prints one JSON object, and exits with 1 if the
 p99 of B's start delay exceeds one second.
 
-The real fire loop and lease loop drive one state machine, without Raft, gRPC or workers. A virtual clock advances by
+The real fire loop and lease planner drive one state machine, without Raft, gRPC or workers. A virtual clock advances by
 the CPU time used, and skips idle periods. To model three nodes on two cores, the time of commands is multiplied by 1.5,
 since every node applies every command. The time of the loops is multiplied by 0.5, since each node scans a third of the
 due jobs.
@@ -14,6 +14,7 @@ due jobs.
 
 import argparse
 import json
+import math
 import sys
 import tempfile
 import time
@@ -25,7 +26,7 @@ from bench.apply_hot_path import NODE, QUEUE, START_MS
 from bench.support.measure import percentiles_ms
 from bench.support.single_machine import Bench, ack, profile
 from raftsched.dispatch.fire_loop import FireLoop
-from raftsched.dispatch.lease_loop import LeaseLoop
+from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
@@ -65,7 +66,7 @@ class Clock:
 
 
 class Run:
-    """Drives the state machine with one node's fire loop and lease loop, and simulates a worker that uses no CPU."""
+    """Drives the state machine with one node's fire loop and lease planner, and simulates a worker that uses no CPU."""
 
     def __init__(self, bench: Bench, clock: Clock) -> None:
         self._bench = bench
@@ -79,7 +80,7 @@ class Run:
             clock=clock,
             served_queues=lambda: (QUEUE,),
         )
-        self._lease = LeaseLoop(machine=bench.machine, submit=self._submit, clock=clock)
+        self._lease = LeasePlanner(machine=bench.machine, submit=self._submit, clock=clock)
         self._lease.open(1, session, [QUEUE], self._on_leased)
         self._credit = CREDIT
         # The leases that the worker is running, each with the time in ms at which its handlers finish.
@@ -112,7 +113,11 @@ class Run:
 
     def step(self) -> None:
         applied_before = self._bench.machine.applied_index
-        waits = [self._fire.step(), self._lease.step()]
+        waits = [self._fire.step()]
+        for proposal in self._lease.plan():
+            self._submit(*proposal)
+        if self._lease.due_s < math.inf:
+            waits.append(self._lease.due_s - self._clock.monotonic())
         done = [block for end_ms, block in self._running if end_ms <= self._clock.wall_ms()]
         if done:
             self._running = deque(item for item in self._running if item[1] not in done)

@@ -1,4 +1,4 @@
-"""An idle cluster does little work. The test counts rounds and messages, since CPU time depends on the machine."""
+"""An idle cluster does little work. The test counts iterations and messages, since CPU time depends on the machine."""
 
 from collections import Counter
 from pathlib import Path
@@ -11,24 +11,24 @@ WARM_UP_US = 5 * SECOND_US
 IDLE_S = 60
 
 
-def watch(node: SimNode, rounds: Counter[int], messages: Counter[int]) -> None:
-    """Counts a node's rounds, and the messages that it sends."""
-    core, run_round = node.live, node.live.round
+def watch(node: SimNode, iterations: Counter[int], messages: Counter[int]) -> None:
+    """Counts a node's iterations, and the messages that it sends."""
+    core, iterate = node.live, node.live.iterate
 
-    def counted_round() -> float:
-        rounds[node.number] += 1
-        return run_round()
+    def counted_iteration() -> float:
+        iterations[node.number] += 1
+        return iterate()
 
     def counted_message(*_: object) -> None:
         messages[node.number] += 1
 
-    core.round = counted_round  # type: ignore[method-assign]
+    core.iterate = counted_iteration  # type: ignore[method-assign]
     core.engine._transport.on_sent = counted_message  # type: ignore[attr-defined]
 
 
 def test_an_idle_cluster_does_little_more_than_send_heartbeats(tmp_path: Path) -> None:
     simulation = Simulation(1, tmp_path, Settings(workers=0, clients=0, bad_workers=0))
-    rounds: Counter[int] = Counter()
+    iterations: Counter[int] = Counter()
     messages: Counter[int] = Counter()
     for node in simulation.nodes:
         node.start()
@@ -37,7 +37,7 @@ def test_an_idle_cluster_does_little_more_than_send_heartbeats(tmp_path: Path) -
     assert leader is not None
     heartbeats = 1000 / leader.replica._config.heartbeat_ms
     for node in simulation.nodes:
-        watch(node, rounds, messages)
+        watch(node, iterations, messages)
     simulation.timeline.run_until(WARM_UP_US + IDLE_S * SECOND_US)
     simulation.close()
 
@@ -47,4 +47,4 @@ def test_an_idle_cluster_does_little_more_than_send_heartbeats(tmp_path: Path) -
     # either.
     for node in simulation.nodes:
         wakes = 3 if node is leader else 1
-        assert rounds[node.number] / IDLE_S < wakes * heartbeats + 3, f"node {node.number}"
+        assert iterations[node.number] / IDLE_S < wakes * heartbeats + 3, f"node {node.number}"

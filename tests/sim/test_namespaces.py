@@ -5,7 +5,8 @@ from unittest import mock
 
 import pytest
 
-from raftsched.dispatch.head_start import HeadStart
+from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.ports import Proposal
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
@@ -40,7 +41,13 @@ def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
     assert restricted.called
 
 
-def test_lone_jobs_get_a_head_start() -> None:
-    with mock.patch.object(HeadStart, "_on_fired", autospec=True, side_effect=HeadStart._on_fired) as fired:
+def test_lone_jobs_are_fired_by_the_round_that_leases_them() -> None:
+    plan, planned = LeasePlanner.plan, []
+
+    def recorded(planner: LeasePlanner) -> list[Proposal]:
+        planned.extend(proposals := plan(planner))
+        return proposals
+
+    with mock.patch.object(LeasePlanner, "plan", recorded):
         simulate(1, settings=replace(SETTINGS, favoured=("_create_due",)))
-    assert fired.call_count >= 3
+    assert sum(one.command.HasField("fire") for one in planned) >= 3

@@ -32,6 +32,9 @@ class PeerView:
     ports: NodePorts | None = field(default=None, hash=False)
     # The ids of the cluster secrets in that report.
     secret_ids: tuple[bytes, ...] = ()
+    # How far the member is behind with its workers, and whether it is their bottleneck; see load.py.
+    worker_delay_ms: int = 0
+    is_overloaded: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,6 @@ The loop runs on the core thread. It sleeps until the next due time, or until an
 from collections.abc import Callable, Collection
 
 from raftsched.dispatch.fire_ahead import FireAhead
-from raftsched.dispatch.lease_loop import BACKLOG_FROM
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Result
@@ -31,6 +30,7 @@ CLOCK_BEHIND_WAIT_S = 0.01
 # The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease.
 # Jobs with jitter come due one by one, and each would otherwise cost a command.
 BACKLOG_WAIT_S = 0.05
+BACKLOG_FROM = 1_000
 # Retries come due one by one too, and without a backlog each would cost a Lease and an Ack as well. So after a Fire of
 # retries alone, those that are due before the next multiple of this period wait for it, or for the next due job.
 RETRY_PERIOD_MS = 50

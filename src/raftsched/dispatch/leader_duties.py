@@ -17,6 +17,7 @@ from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
 from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.results import Rejected, Result
@@ -78,9 +79,9 @@ class LeaderDuties:
         self._assigning = False
         # When the shards and tick tables were last reviewed. NEVER_S makes the next step review them.
         self._reviewed_s = NEVER_S
-        # The earliest deadline, as of the applied index `_read_at_index`.
+        # The earliest deadline, as of the applied index and the grace in `_read_at`.
         self._deadline_ms: int | None = None
-        self._read_at_index = -1
+        self._read_at = -1, 0
 
     def lead(self, term: int) -> None:
         """Starts leading in `term`, and proposes LeaderStarted."""
@@ -104,11 +105,11 @@ class LeaderDuties:
 
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
-    def step(self, live_nodes: Mapping[int, int]) -> float | None:
+    def step(self, live_nodes: Mapping[int, int], grace_ms: int = 0) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
-        take.
+        take. Sessions and run timeouts expire `grace_ms` late, from level 5 on.
         """
         now_s = self._clock.monotonic()
         if not self._started:
@@ -122,7 +123,7 @@ class LeaderDuties:
             self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
-            self._expire(now_s),
+            self._expire(now_s, grace_ms if self._machine.level >= levels.LEVEL_5 else 0),
             self._reclaim.step(now_s),
             self._sweep.step(now_s),
         ]
@@ -132,12 +133,12 @@ class LeaderDuties:
         """Makes the next step review shards and schedules. Call it when nodes, workers or schedules have changed."""
         self._reviewed_s = NEVER_S
 
-    def _expire(self, now_s: float) -> float | None:
+    def _expire(self, now_s: float, grace_ms: int) -> float | None:
         if self._tick_in_flight:
             return None
-        if self._read_at_index != self._machine.applied_index:
-            self._read_at_index = self._machine.applied_index
-            self._deadline_ms = self._machine.next_deadline_ms()
+        if self._read_at != (self._machine.applied_index, grace_ms):
+            self._read_at = self._machine.applied_index, grace_ms
+            self._deadline_ms = self._machine.next_deadline_ms(grace_ms)
         deadline_ms = self._deadline_ms
         if deadline_ms is None:
             return None
@@ -147,7 +148,8 @@ class LeaderDuties:
             return wait_s
         self._tick_in_flight = True
         self._tick_not_before_s = now_s + TICK_RETRY_S
-        self._submit(command_pb2.Command(tick=command_pb2.Tick(limit=TICK_LIMIT)), TICK_LIMIT, self._on_ticked)
+        tick = command_pb2.Tick(limit=TICK_LIMIT, grace_ms=grace_ms)
+        self._submit(command_pb2.Command(tick=tick), TICK_LIMIT, self._on_ticked)
         return None
 
     def _on_ticked(self, _result: Result) -> None:

@@ -9,8 +9,7 @@ It runs on the core thread.
 from collections import deque
 from typing import NamedTuple
 
-from raftsched.state.results import Leased
-from raftsched.state.rules.dependencies import upstreams
+from raftsched.dispatch.lease_planner import PAYLOAD_BYTES_LIMIT
 
 SMALLEST_ALLOWANCE_BYTES = 32 * 1024
 # A receipt is requested once this many bytes were sent since the last request. That is below the smallest allowance
@@ -22,21 +21,11 @@ _BUDGET_FRACTION = 0.3
 _GROWTH = 4
 # What an execution's ids, time, attempt number and kind index take in a message, roughly.
 BYTES_PER_EXECUTION = 26
+# A lease asks for as many executions as are expected to fill this much of the free bytes.
+_FILL_FRACTION = 0.9
 # The allowance counts as used up once less than an eighth of it is free. The rest would only buy a tiny lease, as in
 # TCP's silly window syndrome.
 _LEAST_FREE_DIVISOR = 8
-
-
-def message_bytes(leased: Leased) -> int:
-    """Estimates the size of a lease's message."""
-    return (
-        BYTES_PER_EXECUTION * len(leased.executions)
-        + len(leased.kinds)
-        + sum(map(len, leased.payloads))
-        + sum(trace.ByteSize() for trace in leased.traces)
-        + sum(len(row.value) + len(row.message) for row in leased.progress.values())
-        + sum(upstreams.BYTES_EACH + len(one.error) for _, found in leased.upstreams for one in found)
-    )
 
 
 class _Awaited(NamedTuple):
@@ -55,7 +44,11 @@ class LeasePace:
     Invariant: `_received_bytes` <= `_sent_bytes`, and the allowance is at least SMALLEST_ALLOWANCE_BYTES.
     """
 
-    def __init__(self, heartbeat_interval_s: float) -> None:
+    def __init__(self, heartbeat_interval_s: float, *, has_receipts: bool = True) -> None:
+        # Without receipts, only the size of each batch is limited.
+        self._has_receipts = has_receipts
+        # The size of the latest batch, divided by its number of executions.
+        self._bytes_per_execution: float = BYTES_PER_EXECUTION
         # The time within which all bytes in flight should arrive.
         self._budget_s = heartbeat_interval_s * _BUDGET_FRACTION
         # The most bytes that may be in flight. Each receipt adjusts it, and only a receipt that took longer than
@@ -70,16 +63,27 @@ class LeasePace:
     @property
     def free_bytes(self) -> int:
         """The size limit for the next batch. At 0, the stream waits for a receipt."""
+        if not self._has_receipts:
+            return PAYLOAD_BYTES_LIMIT
         free_bytes = self._allowance_bytes - self._sent_bytes + self._received_bytes
-        return free_bytes if free_bytes >= self._allowance_bytes // _LEAST_FREE_DIVISOR else 0
+        return min(free_bytes, PAYLOAD_BYTES_LIMIT) if free_bytes >= self._allowance_bytes // _LEAST_FREE_DIVISOR else 0
 
-    def sent(self, leased: Leased, now_s: float) -> bool:
+    def limits(self) -> tuple[int, int]:
+        """Returns how many executions are likely to fit into `free_bytes`, and those bytes.
+
+        The state machine enforces the bytes only for payloads and the like, and must choose again if they exceed it.
+        """
+        free_bytes = self.free_bytes
+        return free_bytes and max(1, int(_FILL_FRACTION * free_bytes / self._bytes_per_execution)), free_bytes
+
+    def sent(self, token: int, executions: int, size_bytes: int, now_s: float) -> bool:
         """Counts a batch as sent, and returns whether to request a receipt for it."""
-        self._sent_bytes += message_bytes(leased)
+        self._bytes_per_execution = size_bytes / executions
+        self._sent_bytes += size_bytes
         covered_bytes = self._awaited[-1].sent_bytes if self._awaited else self._received_bytes
-        if self._sent_bytes - covered_bytes < RECEIPT_EVERY_BYTES:
+        if not self._has_receipts or self._sent_bytes - covered_bytes < RECEIPT_EVERY_BYTES:
             return False
-        self._awaited.append(_Awaited(leased.token, now_s, self._sent_bytes, self._received_bytes))
+        self._awaited.append(_Awaited(token, now_s, self._sent_bytes, self._received_bytes))
         return True
 
     def received(self, token: int, now_s: float) -> None:

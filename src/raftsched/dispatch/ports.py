@@ -4,7 +4,7 @@ The node provides them, and tests replace them.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HandlerSet
@@ -12,6 +12,14 @@ from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 
 OnResult = Callable[[Result], None]
+
+
+class Proposal(NamedTuple):
+    """The arguments of `Submit`, for a command that waits for a round."""
+
+    command: command_pb2.Command
+    ops: int
+    on_result: OnResult
 
 
 class MachineViews(Protocol):
@@ -53,6 +61,8 @@ class MachineViews(Protocol):
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int: ...
 
+    def has_leases_of(self, command: command_pb2.Command) -> bool: ...
+
     def has_suspects(self) -> bool: ...
 
     def suspects_for(self, queue: str, handlers: HandlerSet) -> int: ...
@@ -65,7 +75,7 @@ class MachineViews(Protocol):
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """Returns when the next rate limit that throttles a part of the queue refills, or None if there is none."""
 
-    def next_deadline_ms(self) -> int | None: ...
+    def next_deadline_ms(self, grace_ms: int = 0) -> int | None: ...
 
 
 class Submit(Protocol):

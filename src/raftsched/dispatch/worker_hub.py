@@ -14,7 +14,6 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from raftsched.dispatch.report_batcher import ReportBatcher
 from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
@@ -27,6 +26,9 @@ execution_log = logging.getLogger("raftsched.execution")
 CARRIER_ONLY_FRACTION = 0.25
 # A question that has no response is forgotten after this many newer ones.
 MAX_OPEN_QUESTIONS = 20_000
+# The most sessions that a node opens at a time. When a whole fleet connects, each log entry admits this many workers,
+# so the admission slows down as the node gets busy.
+OPENED_AT_ONCE = 100
 
 
 class LeasedExecution(NamedTuple):
@@ -58,8 +60,8 @@ class WorkerHub:
     def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
         """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
         self._relay = relay
-        # All streams of the node share it.
-        self.reports = ReportBatcher()
+        # A stream holds this while it opens a session. Joining one needs no command, and is never delayed.
+        self.admission = asyncio.Semaphore(OPENED_AT_ONCE)
         # By session: its streams to this node, oldest first. Invariant: no list is empty.
         self._streams: dict[int, list[ConnectedStream]] = defaultdict(list)
         # By number of an open question: its execution, and whether the response must be relayed to the other nodes.

@@ -4,7 +4,10 @@ worker_stream.py uses it to validate a worker's messages, and to encode leases. 
 of operations: the size by which commands are batched into log entries. A large message becomes several commands.
 """
 
-from collections.abc import Iterable, Sequence
+import itertools
+import operator
+from collections.abc import Sequence
+from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -18,11 +21,12 @@ from raftsched.model.limits import (
     PROGRESS_MESSAGE_MAX_LENGTH,
     RESULT_MAX_BYTES,
 )
+from raftsched.model.wire_format import repeated
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.state.results import Leased
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
-from raftsched.store.keys import ID_BYTES
+from raftsched.store.keys import ID_BYTES, MAX_MS
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # A worker leases a few thousand executions at most, so a message about more is a mistake or an attack.
@@ -38,11 +42,18 @@ FAILED_AT_ONCE = 1_000
 MAX_FAILED_BLOCKS = 50
 # The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
+# A stream starts its list of job kinds afresh when it has more than this many, which bounds the memory at both ends.
+MAX_KNOWN_KINDS = 1_000
+_NO_TIME = f"must be 0–{MAX_MS - 1:,} ms since 1970"
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
-def lease_message(leased: Leased) -> worker_pb2.ServerMessage:
-    """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto."""
+def lease_message(leased: Leased, known_kinds: dict[bytes, int] | None = None) -> worker_pb2.ServerMessage:
+    """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto.
+
+    `known_kinds` has the index of each kind that the worker knows, and is updated. It is None for a worker without
+    exchanges, which gets a kind for each distinct tenant and settings in every batch.
+    """
     message = worker_pb2.ServerMessage()
     # The batch is filled in place, because copying it costs as much as building it.
     batch = message.lease_batch
@@ -52,9 +63,19 @@ def lease_message(leased: Leased) -> worker_pb2.ServerMessage:
     batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
     batch.payloads.extend(leased.payloads)
     batch.traces.extend(leased.traces)
-    batch.MergeFromString(leased.kinds)
-    if len(batch.kinds) > 1:
-        batch.kind_indexes.extend(leased.kind_indexes)
+    kinds = leased.kinds
+    if known_kinds is None:
+        known_kinds, kinds = {}, [*map(operator.add, kinds, map(_kind_of_tenant, leased.tenants))]
+    elif any(leased.tenants):
+        batch.tenants.extend(leased.tenants)
+    if len(known_kinds) > MAX_KNOWN_KINDS:
+        known_kinds.clear()
+    batch.known_kinds = len(known_kinds)
+    if new := [kind for kind in dict.fromkeys(kinds) if kind not in known_kinds]:
+        known_kinds.update(zip(new, itertools.count(len(known_kinds))))
+        batch.MergeFromString(repeated(batch.KINDS_FIELD_NUMBER, new))
+    if len(known_kinds) > 1:
+        batch.kind_indexes.extend([*map(known_kinds.__getitem__, kinds)])
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:
@@ -69,6 +90,11 @@ def lease_message(leased: Leased) -> worker_pb2.ServerMessage:
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
         )
     return message
+
+
+@lru_cache(maxsize=1 << 14)
+def _kind_of_tenant(tenant: str) -> bytes:
+    return worker_pb2.JobKind(tenant=tenant).SerializeToString()
 
 
 def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
@@ -88,8 +114,8 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 raise ProtocolViolation(
                     f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
                 )
-            if count and min(values[:]) < 0:
-                raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
+            if count and not _are_times(values[:]):
+                raise ProtocolViolation(_NO_TIME, field=f"ack.leases[{number}].{column}")
         if len(completed.results) not in (0, count):
             raise ProtocolViolation(
                 f"has {len(completed.results)} values for {count} execution_ids", field=f"ack.leases[{number}].results"
@@ -184,7 +210,7 @@ def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | 
         executions = sorted(by_id)
         alike = [by_id[execution] for execution in executions]
         first, started_ms, ended_ms = alike[0], [one.started_ms for one in alike], [one.ended_ms for one in alike]
-        if first.snooze or min(started_ms + ended_ms) < 0 or not 0 <= first.retry_after_ms <= BACKOFF_MAX_MS:
+        if first.snooze or not _are_times(started_ms + ended_ms) or not 0 <= first.retry_after_ms <= BACKOFF_MAX_MS:
             return None
         command.fail.blocks.add(
             token=first.token,
@@ -212,8 +238,8 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
     command = command_pb2.Command()
     command.fail.SetInParent()
     for number, failure in enumerate(fail.failures):
-        if failure.started_ms < 0 or failure.ended_ms < 0:
-            raise ProtocolViolation("must not be negative", field=f"fail.failures[{number}].started_ms/ended_ms")
+        if not _are_times((failure.started_ms, failure.ended_ms)):
+            raise ProtocolViolation(_NO_TIME, field=f"fail.failures[{number}].started_ms/ended_ms")
         if not 0 <= failure.retry_after_ms <= BACKOFF_MAX_MS:
             raise ProtocolViolation(
                 f"must be between 0 and {BACKOFF_MAX_MS}, not {failure.retry_after_ms}",
@@ -294,14 +320,17 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> l
     return [(command_pb2.Command(keep_notes=command_pb2.KeepNotes(notes=part)), len(part)) for part in parts]
 
 
-def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:
+def started_command(started: worker_pb2.Started, level: int = levels.HIGHEST) -> tuple[command_pb2.Command, int]:
     """Returns the command that records executions as RUNNING. Raises ProtocolViolation."""
-    if started.started_ms < 0:
-        raise ProtocolViolation("must not be negative", field="started.started_ms")
+    if not _are_times((started.started_ms,)):
+        raise ProtocolViolation(_NO_TIME, field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
     command = command_pb2.Command()
-    command.started.started_ms = started.started_ms
-    command.started.blocks.extend(_blocks(started.leases))
+    # Commands can be merged only if their own times are equal. From level 5 on, each block has the time instead.
+    of_block_ms = started.started_ms if level >= levels.LEVEL_5 else 0
+    command.started.started_ms = started.started_ms - of_block_ms
+    for lease in started.leases:
+        command.started.blocks.add(token=lease.token, executions=pack_ids(lease.execution_ids), started_ms=of_block_ms)
     return command, items
 
 
@@ -310,7 +339,8 @@ def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, i
     items = _checked_items(release.leases, "release.leases")
     command = command_pb2.Command()
     command.release.SetInParent()
-    command.release.blocks.extend(_blocks(release.leases))
+    for lease in release.leases:
+        command.release.blocks.add(token=lease.token, executions=pack_ids(lease.execution_ids))
     return command, items
 
 
@@ -332,10 +362,6 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
     return command_pb2.Command(renew=renew)
 
 
-def _blocks(leases: Iterable[worker_pb2.LeasedExecutions]) -> list[command_pb2.LeasedBlock]:
-    return [command_pb2.LeasedBlock(token=lease.token, executions=pack_ids(lease.execution_ids)) for lease in leases]
-
-
 def _checked_items(leases: Sequence[worker_pb2.LeasedExecutions], field: str) -> int:
     """Returns the number of executions in all `leases`. Raises ProtocolViolation if it exceeds MAX_ITEMS.
 
@@ -343,6 +369,10 @@ def _checked_items(leases: Sequence[worker_pb2.LeasedExecutions], field: str) ->
     """
     _check_items(len(leases), field)
     return _check_items(sum(len(lease.execution_ids) for lease in leases), field)
+
+
+def _are_times(times_ms: Sequence[int]) -> bool:
+    return min(times_ms) >= 0 and max(times_ms) < MAX_MS
 
 
 def _check_items(items: int, field: str) -> int:

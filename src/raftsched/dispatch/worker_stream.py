@@ -1,7 +1,7 @@
 """The node's side of one worker stream: implements the protocol of worker.proto, independently of gRPC.
 
-It turns the worker's messages into commands, and queues leases and responses for the worker. It runs on the event loop,
-except for the methods that say otherwise.
+It turns the worker's messages into commands for the next round (rounds.py), and queues leases and responses for the
+worker. It runs on the event loop, except for the methods that say otherwise.
 """
 
 import asyncio
@@ -10,12 +10,12 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
-from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.lease_pace import LeasePace
-from raftsched.dispatch.report_batcher import Report
+from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
@@ -49,7 +49,8 @@ MAX_MESSAGES_PER_S = 4_000
 # deferred. If no message has been written for UNREAD_TIMEOUT_S as well, the worker is not reading, and the stream ends.
 MAX_UNREAD = 256
 UNREAD_TIMEOUT_S = 10.0
-SUBMIT_TIMEOUT_S = 5.0
+# The most messages in one exchange, in either direction.
+MAX_EXCHANGE_MESSAGES = 1_000
 # A Release, the command that makes leased executions ready again, is proposed again after this time if it failed with a
 # retryable error. At most MAX_RELEASED_AGAIN such retries wait for each stream.
 RELEASE_AGAIN_AFTER_S = 0.5
@@ -85,7 +86,7 @@ class StreamCore(Protocol):
     """A stream's interface to the core thread. Its methods are called on the event loop, unless they say otherwise."""
 
     @property
-    def lease_loop(self) -> LeaseLoop: ...
+    def rounds(self) -> Rounds: ...
 
     @property
     def level(self) -> int: ...
@@ -93,16 +94,18 @@ class StreamCore(Protocol):
     @property
     def machine(self) -> Machine: ...
 
-    def submit_nowait(
-        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
-    ) -> None:
-        """Proposes a command, and calls `on_result` on the event loop."""
+    def submit_on_core(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+        """Proposes a command, and calls `on_result` on the event loop. It is called on the core thread."""
         ...
 
     async def submit(self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0) -> Result: ...
 
     def post(self, call: Callable[[], None]) -> None:
         """Runs `call` on the core thread. Calls run in the order in which they were posted."""
+        ...
+
+    def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:
+        """Like `post`, but `call` may wait until the next round can begin."""
         ...
 
     def call_on_loop(self, call: Callable[[], None]) -> None:
@@ -117,8 +120,8 @@ class StreamCore(Protocol):
 class WorkerStream:
     """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
 
-    The caller also writes the messages of `send_queue` to the worker, and calls `written` after each. A None in the
-    queue ends the stream. All fields belong to the event loop, except `_pace` and `_has_backlog`.
+    The caller also writes each `next_message` to the worker, and then calls `written`. All fields belong to the event
+    loop, except `_pace` and `_known_kinds`.
 
     Invariant: `_idle` is set while `_in_flight` is 0, and `_may_read` while it is below MAX_IN_FLIGHT.
     """
@@ -127,7 +130,7 @@ class WorkerStream:
         # The worker's session, or 0 until `hello` has succeeded.
         self.session = 0
         # The queue needs no bound of its own: the worker gets only as many leases as it has asked for, and only as many
-        # responses as it has sent messages.
+        # responses as it has sent messages. A None ends the stream.
         self.send_queue: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
         self._id = next(_stream_ids)
         self._core = core
@@ -145,8 +148,10 @@ class WorkerStream:
         self._refusal: RaftschedError | None = None
         # When a message was last written to the worker, by the event loop's clock.
         self._written_s = asyncio.get_running_loop().time()
-        # The credit total that is withheld from the lease loop while the send queue is too long, or 0.
-        self._deferred_credit = 0
+        # The credit that is withheld from the lease planner while the send queue is too long.
+        self._deferred_credit: worker_pb2.Credit | None = None
+        # What the current message asks of the core thread. `_post` passes it on as a whole, so that it joins one round.
+        self._for_core: list[Callable[[], None]] = []
         # The number of Release commands that wait to be retried.
         self._releasing_again = 0
         # The start of the current one-second window of MAX_MESSAGES_PER_S. `_window_messages` counts the messages
@@ -155,11 +160,12 @@ class WorkerStream:
         self._window_messages = 0
         # The tokens of the latest leases that were sent on this stream.
         self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
-        # Limits the payload bytes in flight to the worker; used on the core thread. None for a worker that sends no
-        # *receipts*, the messages that confirm the arrival of a lease.
-        self._pace: LeasePace | None = None
-        # Whether the latest lease left a backlog, so that reports are merged. The core thread sets it.
-        self._has_backlog = False
+        # Limits the bytes in flight to the worker. `hello` replaces it.
+        self._pace = LeasePace(0, has_receipts=False)
+        # The job kinds that the worker knows, with their indexes. It is None exactly if the worker uses no exchanges.
+        self._known_kinds: dict[bytes, int] | None = None
+        # Whether `next_message` has reached the end of the stream.
+        self._has_ended = False
         self._now_s = asyncio.get_running_loop().time
         self._failure_log = FailureLog()
         self.worker = ""
@@ -176,6 +182,25 @@ class WorkerStream:
     def end(self) -> None:
         """Ends the stream after the queued messages."""
         self.send_queue.put_nowait(None)
+
+    async def next_message(self) -> worker_pb2.ServerMessage | None:
+        """Waits for the next message to the worker, or returns None at the end of the stream.
+
+        An exchange takes all that is queued, up to the first lease, which alone may be nearly as large as gRPC allows.
+        """
+        message = None if self._has_ended else await self.send_queue.get()
+        if message is None or self._known_kinds is None or message.HasField("welcome"):
+            return message
+        envelope = worker_pb2.ServerMessage()
+        envelope.exchange.interval_ms = self._core.rounds.load.interval_ms
+        parts = envelope.exchange.messages
+        while message is not None:
+            parts.append(message)
+            if self.send_queue.empty() or message.HasField("lease_batch") or len(parts) == MAX_EXCHANGE_MESSAGES:
+                return envelope
+            message = self.send_queue.get_nowait()
+        self._has_ended = True
+        return envelope
 
     async def hello(
         self, message: worker_pb2.WorkerMessage, grant: Grant | None = None, *, adopts_until_ms: float = 0
@@ -207,11 +232,11 @@ class WorkerStream:
             self.session = await self._open_session(hello)
         self._hub.add(self)
         session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
-        self._core.post(lambda: self._core.lease_loop.open(self._id, session, queues, self._on_leased, handlers))
         settings = self._settings
-        if hello.sends_receipts:
-            self._pace = LeasePace(settings.heartbeat_interval_ms / 1000)
-            self._core.post(self._update_payload_limit)
+        self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
+        self._known_kinds = {} if hello.uses_exchanges else None
+        self._core.post(lambda: self._core.rounds.planner.open(self._id, session, queues, self._on_leased, handlers))
+        self._core.post(self._limit_size)
         welcome = worker_pb2.Welcome(
             session=session,
             node=settings.node_id,
@@ -219,6 +244,7 @@ class WorkerStream:
             heartbeat_interval_ms=settings.heartbeat_interval_ms,
             started_after_ms=settings.started_after_ms,
             cluster_id=settings.cluster_id,
+            uses_exchanges=hello.uses_exchanges,
         )
         self.send(worker_pb2.ServerMessage(welcome=welcome))
         if self._draining:
@@ -261,7 +287,8 @@ class WorkerStream:
         )
         if self._grant is not None:
             open_session.namespace = self._grant.namespace
-        result = await self._core.submit(command_pb2.Command(open_session=open_session))
+        async with self._hub.admission:
+            result = await self._core.submit(command_pb2.Command(open_session=open_session))
         if isinstance(result, Rejected):
             raise result.error
         if not isinstance(result, SessionOpened):
@@ -277,7 +304,7 @@ class WorkerStream:
         self._failure_log.end_period()
         if self.session:
             self._hub.remove(self)
-            self._core.post(lambda: self._core.lease_loop.close(self._id))
+            self._core.post(lambda: self._core.rounds.planner.close(self._id))
             logger.info("worker disconnected", extra={"worker": self.worker, "session": self.session})
 
     async def handle(self, message: worker_pb2.WorkerMessage) -> None:
@@ -289,7 +316,28 @@ class WorkerStream:
             raise self._refusal
         self._count_message()
         self._refuse_if_unread()
-        await self._may_read.wait()
+        parts = message.exchange.messages if message.HasField("exchange") else [message]
+        if not 1 <= len(parts) <= MAX_EXCHANGE_MESSAGES:
+            raise ProtocolViolation(f"must have 1–{MAX_EXCHANGE_MESSAGES:,} items", field="exchange.messages")
+        try:
+            for part in parts:
+                if not self._may_read.is_set():
+                    self._post()
+                    await self._may_read.wait()
+                self._handle_part(part)
+        finally:
+            self._post(is_heartbeat=len(parts) == 1 and parts[0].HasField("heartbeat"))
+
+    def _post(self, *, is_heartbeat: bool = False) -> None:
+        def run() -> None:
+            for call in calls:
+                call()
+
+        calls, self._for_core = self._for_core, []
+        if calls:
+            self._core.post_for_round(run, is_heartbeat=is_heartbeat)
+
+    def _handle_part(self, message: worker_pb2.WorkerMessage) -> None:
         kind = message.WhichOneof("message")
         if kind == "ack":
             notes = note_commands(message.ack.notes, "ack.notes", self._core.level)
@@ -299,8 +347,7 @@ class WorkerStream:
                 for completed in message.ack.leases:
                     self._log_executions("acknowledged", completed.token, completed.execution_ids)
         elif kind == "credit":
-            change = self._withdraw if message.credit.withdraw else self._credit
-            change(message.credit.total)
+            self._credit(message.credit)
         elif kind == "fail":
             notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
             watched = message.fail.failures if message.fail.wants_dead_letters else ()
@@ -311,24 +358,27 @@ class WorkerStream:
         elif kind == "started":
             self._started(message.started)
         elif kind == "release":
-            self._release(*release_command(message.release))
+            self._submit_release(*release_command(message.release))
         elif kind == "cancel_answer":
             self._cancel_answer(message.cancel_answer)
         elif kind == "receipt":
-            self._core.post(lambda: self._on_receipt(message.receipt.token))
+            self._for_core.append(partial(self._on_receipt, message.receipt.token, self._now_s()))
         elif kind == "goodbye":
             close = command_pb2.CloseSession(session=self.session, all_reported=message.goodbye.all_reported)
             self._submit(command_pb2.Command(close_session=close), 1, lambda _result: self.end())
         elif kind == "hello":
             raise ProtocolViolation("hello may be sent once, as the first message", field="hello")
+        elif kind == "exchange":
+            raise ProtocolViolation("an exchange cannot contain another", field="exchange.messages")
         else:
             raise ProtocolViolation("the message is empty or of a kind this node does not know", field="message")
 
     def written(self) -> None:
         """Records that a message was written, and passes on deferred credit once the send queue is short."""
         self._written_s = asyncio.get_running_loop().time()
-        if self._deferred_credit and self.send_queue.qsize() <= MAX_UNREAD:
+        if self._deferred_credit is not None and self.send_queue.qsize() <= MAX_UNREAD:
             self._credit(self._deferred_credit)
+            self._post()
 
     def _refuse_if_unread(self) -> None:
         unread = self.send_queue.qsize()
@@ -369,31 +419,20 @@ class WorkerStream:
     def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
         if self._grant is not None:
             command.session = self.session
-        on_result, operation = self._track_in_flight(on_result), command.WhichOneof("op")
-        if self._has_backlog and operation in ("ack", "fail"):
-            self._hub.reports.add(Report(self.session, command, ops, on_result, self._propose))
+        self._for_core.append(partial(self._core.submit_on_core, command, ops, self._track_in_flight(on_result)))
+
+    def _credit(self, credit: worker_pb2.Credit) -> None:
+        if credit.withdraw:
+            if self._deferred_credit is not None:
+                self._deferred_credit.total = min(self._deferred_credit.total, credit.total)
+        elif self.send_queue.qsize() > MAX_UNREAD:
+            # The worker gets no further leases until it has read some of its messages.
+            self._deferred_credit = credit
             return
-        # The session's Acks and Fails that wait in the batcher are proposed first, to keep the order. Only notes (a
-        # handler's output and progress) may overtake them, since an attempt's notes precede its own Ack or Fail anyway.
-        if operation != "keep_notes":
-            self._hub.reports.flush_for(self.session)
-        self._propose(command, ops, on_result)
-
-    def _propose(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
-        self._core.submit_nowait(command, ops, on_result, SUBMIT_TIMEOUT_S)
-
-    def _credit(self, total: int) -> None:
-        if self.send_queue.qsize() > MAX_UNREAD:
-            # Too many messages to the worker are still unsent. Its credit is withheld from the lease loop, so that it
-            # gets no further leases, until it has read some of them.
-            self._deferred_credit = total
-            return
-        self._deferred_credit = 0
-        self._core.post(lambda: self._core.lease_loop.credit(self._id, total))
-
-    def _withdraw(self, total: int) -> None:
-        self._deferred_credit = min(self._deferred_credit, total)
-        self._core.post(lambda: self._core.lease_loop.withdraw(self._id, total))
+        else:
+            self._deferred_credit = None
+        change = self._core.rounds.planner.credit
+        self._for_core.append(partial(change, self._id, credit.total, credit.prefetch, withdraw=credit.withdraw))
 
     def _submit_results(
         self,
@@ -430,6 +469,7 @@ class WorkerStream:
 
         for part, part_ops in parts:
             self._submit(part, part_ops, on_result)
+        self._for_core.append(partial(self._core.rounds.note_busy, self._id))
 
     def _confirm_with_dead_letters(self, confirm: worker_pb2.Confirm, watched: Sequence[worker_pb2.Failure]) -> None:
         send = self._track_in_flight(lambda: self.send(worker_pb2.ServerMessage(confirm=confirm)))
@@ -444,6 +484,10 @@ class WorkerStream:
         self._core.post(find_dead_letters)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
+        self._submit_release(command, ops)
+        self._post()
+
+    def _submit_release(self, command: command_pb2.Command, ops: int) -> None:
         """Proposes a Release, and repeats it after each retryable error, even after the stream has ended.
 
         It gives up if MAX_RELEASED_AGAIN other retries are waiting already. The worker cannot retry it: it gets no
@@ -492,11 +536,11 @@ class WorkerStream:
         self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
-        command, ops = started_command(started)
-        token_of = {execution: lease.token for lease in started.leases for execution in lease.execution_ids}
+        command, ops = started_command(started, self._core.level)
 
         def on_result(result: Result) -> None:
-            if isinstance(result, Acknowledged):
+            if isinstance(result, Acknowledged) and result.stale:
+                token_of = {execution: lease.token for lease in started.leases for execution in lease.execution_ids}
                 for execution in result.stale:
                     reason = worker_pb2.CANCEL_REASON_LEASE_LOST
                     self.send(cancel_message(execution, token_of.get(execution, 0), reason))
@@ -512,27 +556,25 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
-        self._has_backlog = self._core.level >= levels.LEVEL_4 and self._core.lease_loop.has_backlog(self._id)
-        wants_receipt = self._pace is not None and self._pace.sent(leased, self._now_s())
-        self._update_payload_limit()
-        self._core.call_on_loop(lambda: self._send_lease(leased, wants_receipt))
+        message = lease_message(leased, self._known_kinds)
+        batch = message.lease_batch
+        batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), batch.ByteSize(), self._now_s())
+        self._limit_size()
+        self._core.rounds.note_busy(self._id)
+        self._core.call_on_loop(partial(self._send_lease, leased, message))
 
-    def _on_receipt(self, token: int) -> None:
+    def _on_receipt(self, token: int, arrived_s: float) -> None:
         """Handles a worker's receipt for a batch, on the core thread."""
-        if self._pace is not None:
-            self._pace.received(token, self._now_s())
-            self._update_payload_limit()
+        self._pace.received(token, arrived_s)
+        self._limit_size()
 
-    def _update_payload_limit(self) -> None:
-        if self._pace is not None:
-            self._core.lease_loop.limit_payloads(self._id, self._pace.free_bytes)
+    def _limit_size(self) -> None:
+        self._core.rounds.planner.limit_size(self._id, *self._pace.limits())
 
-    def _send_lease(self, leased: Leased, wants_receipt: bool) -> None:
+    def _send_lease(self, leased: Leased, message: worker_pb2.ServerMessage) -> None:
         if execution_log.isEnabledFor(logging.DEBUG):
             self._log_executions("leased", leased.token, leased.executions, jobs=list(leased.jobs))
         self._tokens.append(leased.token)
-        message = lease_message(leased)
-        message.lease_batch.wants_receipt = wants_receipt
         self.send(message)
 
 

@@ -1,7 +1,7 @@
 """The core thread: runs a node's engine, and connects it to the asyncio event loop that serves the API.
 
 The core thread owns Raft and every write to the state. The event loop passes it functions through one queue, the inbox.
-Calls in the other direction are collected, and passed to the event loop once per *round*: one iteration of the core
+Calls in the other direction are collected, and passed to the event loop once per *iteration* of the core
 thread's main loop.
 """
 
@@ -18,8 +18,8 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.pending import OnResult
+from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import NodeNotReady, NoQuorum, RaftschedError, TooManyRequests
@@ -41,8 +41,8 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The most calls taken from the inbox per round, so that the engine is stepped even under a flood of calls.
-CALLS_PER_ROUND = 256
+# The most calls taken from the inbox per iteration, so that the engine is stepped even under a flood of calls.
+CALLS_PER_ITERATION = 256
 # The fraction of one CPU that a verification of the whole state and log may use.
 VERIFY_CPU_FRACTION = 0.25
 # The interval at which the core thread saves a copy of the node's status. That copy, the fallback status, is served
@@ -109,12 +109,12 @@ class Core:
         # Functions for the core thread, from any thread. The queue is unbounded, because its producers are limited:
         # calls in flight, and unacknowledged messages of worker streams.
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
-        # Functions for the event loop, collected by the core thread during the current round.
+        # Functions for the event loop, collected by the core thread during the current iteration.
         self._to_loop: list[Callable[[], None]] = []
-        # How long the next round may wait for work, as returned by the engine's last step.
+        # How long the next iteration may wait for work, as returned by the engine's last step.
         self._wait_s = 0.0
-        # Whether this node led at the end of the last round. A leader never flushes its log inline, because that would
-        # delay its heartbeats. A follower may, since its reply has to wait for the flush anyway.
+        # Whether this node led at the end of the last iteration. A leader never flushes its log inline, because that
+        # would delay its heartbeats. A follower may, since its reply has to wait for the flush anyway.
         self._leads = True
         self._stopping = False
         # The histogram of the durations of log flushes, for the metrics.
@@ -122,7 +122,7 @@ class Core:
         # Called on the event loop when this node becomes leader, and whenever the queue of undelivered alerts changes
         # while it leads. It is not called unless an alert channel (a destination for alerts) exists.
         self.on_delivery_queue_changed: Callable[[], None] | None = None
-        # The version of the delivery queue in the last round; None if this node did not lead or had no channels.
+        # The version of the delivery queue in the last iteration; None if this node did not lead or had no channels.
         self._delivery_queue_version: int | None = None
         # The callers of `committed`, as (index, future). Only the core thread touches the list.
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
@@ -158,8 +158,8 @@ class Core:
         return self.machine.level
 
     @property
-    def lease_loop(self) -> LeaseLoop:
-        return self._engine.lease_loop
+    def rounds(self) -> Rounds:
+        return self._engine.rounds
 
     def wall_ms(self) -> int:
         """Returns the time that "now" means in a request, which is never behind the replicated clock.
@@ -171,6 +171,16 @@ class Core:
     def post(self, call: Callable[[], None]) -> None:
         """Runs `call` on the core thread, after all calls posted before. Any thread may call this."""
         self._inbox.put(call)
+        self._wake()
+
+    def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:
+        """Like `post`, for a worker's message. It wakes the core thread only if a round could begin sooner for that."""
+        # The core thread sets the flags before it looks at the inbox, so in this order no wake-up is missed.
+        self._inbox.put(call)
+        if self.rounds.wakes_for_heartbeats if is_heartbeat else self.rounds.wakes_for_work:
+            self._wake()
+
+    def _wake(self) -> None:
         self._peers.wake()
 
     def submit_nowait(
@@ -180,11 +190,7 @@ class Core:
 
         `ops` estimates the cost of applying the command, such as the number of jobs that it creates.
         """
-
-        def pass_to_loop(result: Result) -> None:
-            self.call_on_loop(partial(on_result, result))
-
-        self.post(lambda: self._engine.submit_for_caller(command, ops, pass_to_loop, timeout_s=timeout_s))
+        self.post(partial(self.submit_on_core, command, ops, on_result, timeout_s))
 
     async def submit(
         self,
@@ -276,12 +282,12 @@ class Core:
 
     @property
     def health(self) -> int:
-        """The NodeHealth as of the core thread's last round, or STALLED if the next is overdue by STALLED_AFTER_S."""
+        """The NodeHealth as of the last iteration, or STALLED if the next is overdue by STALLED_AFTER_S."""
         return cluster_pb2.NODE_HEALTH_STALLED if self._is_stalled else self._health
 
     @property
     def _is_stalled(self) -> bool:
-        return self._engine.clock.monotonic() > self._round_s + LONGEST_WAIT_S + STALLED_AFTER_S
+        return self._engine.clock.monotonic() > self._iterated_s + LONGEST_WAIT_S + STALLED_AFTER_S
 
     def refusal_of_work(self) -> RaftschedError | None:
         """Returns the error with which new work is refused because disks are full, or None."""
@@ -375,8 +381,18 @@ class Core:
 
     # --- on the core thread -------------------------------------------------------------------------------------------
 
+    def submit_on_core(
+        self, command: command_pb2.Command, ops: int, on_result: OnResult, timeout_s: float = 5.0
+    ) -> None:
+        """Like `submit_nowait`, for a function that was posted."""
+
+        def pass_to_loop(result: Result) -> None:
+            self.call_on_loop(partial(on_result, result))
+
+        self._engine.submit_for_caller(command, ops, pass_to_loop, timeout_s=timeout_s)
+
     def call_on_loop(self, call: Callable[[], None]) -> None:
-        """Runs `call` on the event loop after this round, in order with the other such calls."""
+        """Runs `call` on the event loop after this iteration, in order with the other such calls."""
         self._to_loop.append(call)
 
     def lease_ended(self, ended: LeaseEnded) -> None:
@@ -398,7 +414,7 @@ class Core:
         failure: Exception | None = None
         try:
             while not self._stopping:
-                self._round()
+                self._iterate()
         except Exception as error:
             # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
             # it.
@@ -434,11 +450,11 @@ class Core:
 
     def _take_engine(self, engine: Engine) -> None:
         self._engine, self._health, self._view = engine, engine.health, engine.view()
-        # The monotonic times at which the last round ended and the fallback status `_view` was saved. The core thread
-        # writes them, `_health` and `_view`; the event loop reads them.
-        self._round_s = self._view_s = engine.clock.monotonic()
+        # The monotonic times at which the last iteration ended and the fallback status `_view` was saved. The core
+        # thread writes them, `_health` and `_view`; the event loop reads them.
+        self._iterated_s = self._view_s = engine.clock.monotonic()
 
-    def _round(self) -> None:
+    def _iterate(self) -> None:
         self._take_calls()
         self._wait_s = self._engine.step()
         self._leads = self._engine.replica.is_leader
@@ -449,9 +465,9 @@ class Core:
 
     def _update_health(self) -> None:
         health = self._engine.health
-        self._round_s = self._engine.clock.monotonic()
-        if self._round_s >= self._view_s + VIEW_EVERY_S:
-            self._view, self._view_s = self._engine.view(), self._round_s
+        self._iterated_s = self._engine.clock.monotonic()
+        if self._iterated_s >= self._view_s + VIEW_EVERY_S:
+            self._view, self._view_s = self._engine.view(), self._iterated_s
         if health != self._health:
             self._health = health
             self.call_on_loop(self._loop_callbacks.health_changed)
@@ -466,7 +482,7 @@ class Core:
     def _take_calls(self) -> None:
         self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
         try:
-            for _ in range(CALLS_PER_ROUND):
+            for _ in range(CALLS_PER_ITERATION):
                 self._inbox.get_nowait()()
         except queue.Empty:
             pass
@@ -490,7 +506,12 @@ class Core:
     def _flush_to_loop(self) -> None:
         if self._to_loop:
             calls, self._to_loop = self._to_loop, []
-            self._loop.call_soon_threadsafe(_run_all, calls)
+            self._loop.call_soon_threadsafe(self._run_on_loop, calls, self._engine.clock.monotonic())
+
+    def _run_on_loop(self, calls: list[Callable[[], None]], flushed_s: float) -> None:
+        self.rounds.load.loop_lag_s = self._engine.clock.monotonic() - flushed_s
+        for call in calls:
+            call()
 
     def _stop(self) -> None:
         self._stopping = True
@@ -505,8 +526,3 @@ def _resolve(future: asyncio.Future[T], value: T) -> None:
 def _fail(future: asyncio.Future[T], error: Exception) -> None:
     if not future.done():
         future.set_exception(error)
-
-
-def _run_all(calls: list[Callable[[], None]]) -> None:
-    for call in calls:
-        call()

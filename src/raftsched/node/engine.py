@@ -12,10 +12,12 @@ from dataclasses import replace
 from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.fire_loop import FireLoop
-from raftsched.dispatch.head_start import HeadStart
 from raftsched.dispatch.leader_duties import LeaderDuties
-from raftsched.dispatch.lease_loop import LeaseLoop
+from raftsched.dispatch.lease_planner import leases_in
+from raftsched.dispatch.load import grace_ms
 from raftsched.dispatch.pending import OnResult, PendingTable
+from raftsched.dispatch.ports import Proposal
+from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2
@@ -41,7 +43,7 @@ from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
 from raftsched.raft.replica import Replica
 from raftsched.state.machine import Machine
-from raftsched.state.results import Effects, Leased, Rejected, Result, SessionOpened
+from raftsched.state.results import Effects, Rejected, Result, SessionOpened
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
@@ -161,8 +163,9 @@ class Engine:
         # clock can be set back.
         first_request = 1 + environment.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
-        self.lease_loop = LeaseLoop(machine=self.machine, submit=self.submit, clock=self.clock)
-        self._head_start = HeadStart(self.machine, self.submit, self.clock, self.lease_loop)
+        self.rounds = Rounds(
+            machine=self.machine, submit=self.submit, clock=self.clock, session_ttl_ms=config.session_ttl_ms
+        )
         self._fire_loop = FireLoop(
             node_id=config.node_id,
             machine=self.machine,
@@ -208,19 +211,22 @@ class Engine:
             self._check_for_corruption()
         if self._diverged:
             return LONGEST_WAIT_S
+        # A round begins before the replica's tick, and so shares an entry with the calls that have just arrived.
+        waits: list[float | None] = [self.rounds.step()]
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
-        waits: list[float | None] = [self.replica.tick()]
+        waits.append(self.replica.tick())
         self._sync_membership()
         self._detect_snapshot()
         self._sync_leadership()
         now_s = self.clock.monotonic()
         if not self._draining:
-            waits += self._fire_loop.step(), self.lease_loop.step()
+            waits.append(self._fire_loop.step())
         waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
-        # A command that was just proposed is sent by the replica's next tick, so that tick is due at once.
-        return 0.0 if self._pending.proposals > proposals else min(wait for wait in waits if wait is not None)
+        # A command that was just proposed is sent by the replica's next tick, and an applied entry may allow a round.
+        is_due = self._pending.proposals > proposals or self.machine.applied_index > applied_index
+        return 0.0 if is_due else min(wait for wait in waits if wait is not None)
 
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
@@ -231,9 +237,11 @@ class Engine:
         waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_rewinder.step(now_s), self._alerts.step(now_s)]
         waits.append(self._readiness.step(now_s))
         self._timings.step(now_s, is_draining=self._draining)
+        self._notes.note_own_load(self.rounds.delay_ms(), is_overloaded=self.rounds.load.is_overloaded(now_s))
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
-            waits += self._bulk_loop.step(now_s), self._duties.step(self._live_nodes(now_s))
+            late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
+            waits += self._bulk_loop.step(now_s), self._duties.step(self._live_nodes(now_s), late_ms)
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
 
@@ -253,14 +261,13 @@ class Engine:
     ) -> None:
         """Like `submit`, for a client's call: fails at once with NoQuorum after LEADERLESS_TIMEOUT_S without a leader.
 
-        If the command creates a single job that is due at once, the commands that fire and lease it may be added to the
-        same entry (dispatch/head_start.py).
+        A worker's command waits for the next round (dispatch/rounds.py), and gets that round's timeout.
         """
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
-        else:
+        elif self._diverged or self._closing or not self.rounds.add(Proposal(command, ops, on_result)):
             self.submit(command, ops, on_result, timeout_s=timeout_s)
-            self._head_start.follow(command)
+            self.rounds.planner.expect(command.create_jobs)
 
     @property
     def _is_leaderless(self) -> bool:
@@ -297,7 +304,7 @@ class Engine:
     def drain(self) -> None:
         """Begins a graceful stop: stops firing and leasing, and transfers leadership. Work in flight continues."""
         self._draining = True
-        self.lease_loop.stop()
+        self.rounds.planner.stop()
         self.replica.transfer_leadership(None)
 
     def close(self, *, commit: bool) -> None:
@@ -306,6 +313,7 @@ class Engine:
         With `commit`, the state is committed first, so that the next start need not replay the end of the log.
         """
         self._closing = True
+        self.rounds.flush()
         self._pending.fail_all(NodeDraining())
         if commit:
             self.machine.commit()
@@ -332,7 +340,6 @@ class Engine:
             # measured the wait and run times of its executions again, which that process may already have proposed for
             # the queues' history. The measurements are discarded, so that they are not counted twice.
             self.machine.job_metrics.timings.take()
-        self.lease_loop.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)
         for relayed in effects.cancels_relayed:
@@ -345,9 +352,8 @@ class Engine:
 
         That happens when a command was applied twice, or after it had timed out.
         """
-        if isinstance(result, Leased) and result.executions:
-            self.lease_loop.release_undelivered(result)
-        elif isinstance(result, SessionOpened):
+        self.rounds.planner.release([*leases_in(result).values()])
+        if isinstance(result, SessionOpened):
             close = command_pb2.CloseSession(session=result.session)
             self.submit(command_pb2.Command(close_session=close), 1, lambda _result: None)
 
@@ -381,6 +387,7 @@ class Engine:
         if leader != self._leader_seen:
             self._leader_seen = leader
             self._chores.hurry()
+            self.rounds.leader_changed()
             self._reports.report_at_once()
             if leader is not None:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
@@ -404,6 +411,8 @@ class Engine:
             low_space_bytes=self.disk_watch.low_space_bytes,
             ports=own_ports(self._config, credentials),
             secret_ids=credentials.secret_ids,
+            worker_delay_ms=self.rounds.delay_ms(),
+            is_overloaded=self.rounds.load.is_overloaded(self.clock.monotonic()),
         ).SerializeToString()
 
     def _update_may_lead(self) -> None:
@@ -444,6 +453,7 @@ class Engine:
             self._config.data_dir,
             extra={"applied_index": self.machine.applied_index},
         )
+        self.rounds.flush()
         self._pending.fail_all(NodeDiverged())
         try:
             corruption_note.write(self._config.data_dir, problem)
@@ -463,7 +473,7 @@ class Engine:
         Each worker counts with the most executions that it has ever asked for and not yet received. The result is 0
         during a graceful stop, although workers still send credit, so that the leader reassigns this node's shards.
         """
-        return 0 if self._draining else self.lease_loop.capacity
+        return 0 if self._draining else self.rounds.planner.capacity
 
     # --- status -------------------------------------------------------------------------------------------------------
 

@@ -141,6 +141,8 @@ class _Note(NamedTuple):
     health: int = 0
     ports: NodePorts | None = None
     secret_ids: tuple[bytes, ...] = ()
+    worker_delay_ms: int = 0
+    is_overloaded: bool = False
 
 
 class PeerNotes:
@@ -157,7 +159,23 @@ class PeerNotes:
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         ports = report.ports if report.HasField("ports") else None
-        self._notes[node_id] = _Note(now_s, report.http_url, report.health, ports, tuple(report.secret_ids))
+        self._notes[node_id] = _Note(
+            now_s,
+            report.http_url,
+            report.health,
+            ports,
+            tuple(report.secret_ids),
+            report.worker_delay_ms,
+            report.is_overloaded,
+        )
+
+    def note_own_load(self, worker_delay_ms: int, *, is_overloaded: bool) -> None:
+        own = self._notes[self._node_id]
+        self._notes[self._node_id] = own._replace(worker_delay_ms=worker_delay_ms, is_overloaded=is_overloaded)
+
+    def longest_delay_ms(self, now_s: float) -> int:
+        """Returns how far the slowest member that still reports is behind with its workers."""
+        return max(note.worker_delay_ms for note in self._notes.values() if now_s - note.reported_s <= SILENT_AFTER_S)
 
     def views(
         self, replica: Replica, own_ports: NodePorts, own_secret_ids: tuple[bytes, ...], now_s: float
@@ -177,6 +195,8 @@ class PeerNotes:
                 is_silent=now_s - note.reported_s > SILENT_AFTER_S,
                 ports=own_ports if node_id == self._node_id else note.ports,
                 secret_ids=own_secret_ids if node_id == self._node_id else note.secret_ids,
+                worker_delay_ms=note.worker_delay_ms,
+                is_overloaded=note.is_overloaded and now_s - note.reported_s <= SILENT_AFTER_S,
             )
             for node_id, member in replica.membership.members.items()
             for note in [self._notes.get(node_id, self._never_reported)]

@@ -117,6 +117,8 @@ class ApplyContext:
         self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
         # A number unique to the current command; see Machine.apply_entry. Lease uses it as the fencing token.
         self.token = 0
+        # How many tokens the current entry has left, beyond one for each of its commands.
+        self.spare_tokens = 0
         # The index of the entry that is being applied.
         self.index = 0
         # The index of the last InternProfiles that this process has applied. Only the sweep loop reads it.
@@ -154,6 +156,11 @@ class ApplyContext:
         self.due = DueIndex(self.writer) if level >= levels.LEVEL_4 else DueIndexOfLevel3(self.writer)
         self.names: NameWriter = names(self.writer)
         self.executions: Executions = executions(self.writer, self.feed)
+
+    def use_tokens(self, count: int) -> None:
+        """Records that the current command has also used the `count` tokens after its own; at most `spare_tokens`."""
+        self.token += count
+        self.spare_tokens -= count
 
     def flush(self) -> None:
         """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""

@@ -55,7 +55,8 @@ from raftsched.store.meta.rewind_rows import RewindRow
 _FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
-# A fencing token has the entry's index in its high bits, and the command's position within the entry in its low bits.
+# A fencing token has the entry's index in its high bits, and a counter in its low bits. Each command of the entry uses
+# one value of that counter, and LeaseMany one for each lease.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
 _DEPENDENCY_WORK_HANDLERS = {
@@ -158,11 +159,12 @@ class Machine:
         context = self._context
         effects = context.effects = Effects()
         context.index = index
-        for position, command in enumerate(self._decode(entry)):
-            # Tokens increase with every command. The index alone would not do, because one entry may grant several
-            # leases to the same session.
-            context.token = index << TOKEN_POSITION_BITS | position
+        commands, token = self._decode(entry), index << TOKEN_POSITION_BITS
+        context.spare_tokens = MAX_COMMANDS - len(commands)
+        for command in commands:
+            context.token = token
             self._apply_command(command, effects)
+            token = context.token + 1
         if families.has_work(context.writer):
             self._advance(family_walks.advance, "the table of families")
             self._advance(progress.advance, "the table of families")
@@ -384,6 +386,10 @@ class Machine:
         """Counts a queue's ready executions for these handlers, except suspects and those known to be throttled."""
         return self._context.ready.leasable(queue, handlers)
 
+    def has_leases_of(self, command: command_pb2.Command) -> bool:
+        """Whether `command.session` holds all leases that the command reports on."""
+        return own_leases.holds_all(self._context, command.session, getattr(command, command.WhichOneof("op") or ""))
+
     def leased_under(self, slot: int) -> int:
         """Counts the leased executions that use up a limit's concurrency. `slot` identifies the limit. Thread-safe."""
         return self._context.limits.leased(slot)
@@ -417,12 +423,12 @@ class Machine:
         """Returns when a rate limit next admits a throttled execution of the queue; None if no rate throttles it."""
         return self._context.ready.refill_ms(queue, handlers)
 
-    def next_deadline_ms(self) -> int | None:
+    def next_deadline_ms(self, grace_ms: int = 0) -> int | None:
         """Returns when the next timer expires, such as a session's expiry or a run timeout; None if there is none.
 
-        The leader then proposes the Tick command, which processes the timers.
+        The leader then proposes the Tick command, which processes the timers. `grace_ms` is its field of that name.
         """
-        return deadlines.next_deadline_ms(self._context)
+        return deadlines.next_deadline_ms(self._context, grace_ms)
 
     def schedules_to_extend(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
         """Returns up to `limit` schedules in use that are running out of precomputed ticks, the most urgent first."""

@@ -202,13 +202,20 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The distinct job settings, encoded for the worker, and each execution's index into them; see Catalog.kinds. They
-    # are copied here because a profile may be deleted as unused before the block is sent.
-    kinds: bytes = b""
-    kind_indexes: Sequence[int] = ()
+    # Each execution's settings, encoded for the worker, and its tenant; see Catalog.kinds. They are copied here because
+    # a profile may be deleted as unused before the block is sent.
+    kinds: Sequence[bytes] = ()
+    tenants: Sequence[str] = ()
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class LeasedMany:
+    """The result of LeaseMany: the leases, by the position of their share. A share that got nothing is absent."""
+
+    leases: Mapping[int, Leased]
 
 
 @dataclass(frozen=True, slots=True)
@@ -333,6 +340,7 @@ Result = (
     | Fired
     | SessionOpened
     | Leased
+    | LeasedMany
     | Renewed
     | KeyClaimed
     | KeysChanged

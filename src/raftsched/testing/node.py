@@ -1,6 +1,6 @@
 """The single node behind LocalCluster: the real core and gRPC services on one event loop, with a frozen clock.
 
-The core is the part of a node that runs Raft and the state machine, in iterations called rounds. It normally has its
+The core is the part of a node that runs Raft and the state machine. It normally has its
 own thread. Here it runs on the event loop, and the node opens no port.
 """
 
@@ -39,7 +39,7 @@ from raftsched.v1 import cluster_pb2, worker_pb2_grpc
 # Every member needs an address, but nothing listens on this one.
 ADDRESS = "in-process:1"
 _MAP_BYTES = 1 << 34
-_ROUND_S = 0.001
+_ITERATION_S = 0.001
 
 
 @dataclass(slots=True)
@@ -75,13 +75,13 @@ class _ThrowawayEngine(Engine):
 
 
 class _SteppedCore(Core):
-    """A core without its own thread. Its rounds run on the event loop, until nothing is left to do."""
+    """A core without its own thread. Its iterations run on the event loop, until nothing is left to do."""
 
     def __init__(self, config: NodeConfig, clock: _Clock, loop_side: LoopCallbacks) -> None:
         peers = _NoPeers(self._wake)
         super().__init__(config, cast("TcpPeers", peers), asyncio.get_running_loop(), loop_side)
         self._clock = clock
-        # True while rounds are scheduled or running.
+        # True while iterations are scheduled or running.
         self.is_busy = False
         # A wake-up normally calls `quiesce`, which also does the work that the engine has deferred by a timer. This
         # flag is true while a WorkerSession (worker_session.py) exchanges messages with the node. A wake-up then does
@@ -119,11 +119,15 @@ class _SteppedCore(Core):
         self._engine.close(commit=False)
 
     def do_due_work(self) -> None:
-        """Runs rounds until the engine asks to wait."""
+        """Runs iterations until the engine asks to wait."""
         self._wait_s = 0.0
         while not self._stopping and (self._wait_s <= 0 or not self._inbox.empty()):
-            self._clock.monotonic_s += _ROUND_S
-            self._round()
+            self._clock.monotonic_s += _ITERATION_S
+            self._iterate()
+
+    def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:  # noqa: ARG002
+        """Always wakes the core, because no timer would."""
+        self.post(call)
 
     def _on_wakeup(self) -> None:
         if self.skips_deferred_work:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
-from raftsched.dispatch import fire_ahead, fire_loop, lease_loop, sweep_loop
+from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
 from raftsched.state.earlier import fire_order
 from raftsched.state.earlier.scheduler import mixed_lanes, ready
 from raftsched.state.scheduler import lanes
@@ -30,7 +30,6 @@ _SMALL = (
     (fire_loop, "READY_ENOUGH", 8),
     (fire_loop, "BEHIND_MS", 20),
     (fire_loop, "BACKLOG_FROM", 4),
-    (lease_loop, "BACKLOG_FROM", 0),
 )
 
 

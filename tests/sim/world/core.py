@@ -56,12 +56,12 @@ LOG_TYPES: list[type[RaftLog]] = [RaftLog]
 
 
 class SimCore(Core):
-    """The real core without its thread: the timeline runs its rounds."""
+    """The real core without its thread: the timeline runs its iterations."""
 
     def __init__(
         self, config: NodeConfig, peers: SimPeers, loop: SimLoop, loop_side: LoopCallbacks, wake: Callable[[int], None]
     ) -> None:
-        """`wake(in_us)` schedules a round within that many microseconds."""
+        """`wake(in_us)` schedules an iteration within that many microseconds."""
         super().__init__(config, peers, loop, loop_side)  # type: ignore[arg-type]  # peers stand in for TCP's
         self._wake_node = wake
         self.is_dead = False
@@ -69,6 +69,9 @@ class SimCore(Core):
     def post(self, call: Callable[[], None]) -> None:
         if not self.is_dead:
             super().post(call)
+
+    def _wake(self) -> None:
+        if not self.is_dead:
             self._wake_node(WAKE_US)
 
     def call_on_loop(self, call: Callable[[], None]) -> None:
@@ -83,8 +86,8 @@ class SimCore(Core):
         assert isinstance(self._engine, SimEngine)
         return self._engine
 
-    def round(self) -> float:
-        """Runs one round, like `Core._round`. Returns the seconds until the next round is due."""
+    def iterate(self) -> float:
+        """Runs one iteration, like `Core._iterate`. Returns the seconds until the next iteration is due."""
         self._wait_s = 0.0
         self._take_calls()
         wait_s = self._engine.step()

@@ -50,7 +50,7 @@ from tests.sim.world.network import Connection, Network
 from tests.sim.world.peers import SimPeers
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# The range of durations of one round of the core on an otherwise idle machine.
+# The range of durations of one iteration of the core on an otherwise idle machine.
 ROUND_US = (30, 250)
 # The number of final log entries whose terms are remembered while a node is down.
 REMEMBERED_TERMS = 100
@@ -331,22 +331,22 @@ class SimNode:
     # --- steps ------------------------------------------------------------------------------------------------------
 
     def wake(self, in_us: int) -> None:
-        """Schedules a round within `in_us`, or at the end of the current round if that is later."""
+        """Schedules an iteration within `in_us`, or at the end of the current iteration if that is later."""
         if self.is_paused:
             return
         at_us = max(self._timeline.now_us + in_us, self._busy_until_us)
         if self._next_round_us is not None and self._next_round_us <= at_us:
             return
         self._next_round_us = at_us
-        self._timeline.after(at_us - self._timeline.now_us, partial(self._round, at_us, self.lives))
+        self._timeline.after(at_us - self._timeline.now_us, partial(self._iterate, at_us, self.lives))
 
-    def _round(self, at_us: int, life: int) -> None:
+    def _iterate(self, at_us: int, life: int) -> None:
         if self._next_round_us != at_us or self.lives != life or self.core is None or self.is_paused:
             return
         self._next_round_us = None
         core = self.core
         try:
-            wait_s = core.round()
+            wait_s = core.iterate()
         except Violation:
             raise
         except Exception as error:  # noqa: BLE001  checked by `_stop_on_error`

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from raftsched.dispatch.lease_loop import LeaseLoop
+from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
 from raftsched.internal.v1 import command_pb2
@@ -22,20 +22,28 @@ SETTINGS = WorkerSettings(
 
 
 class LoopOnlyCore:
-    """A core without its thread: commands wait until the test gives them a result."""
+    """A core without its thread, which begins no rounds: commands wait until the test gives them a result."""
 
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})
         self.loop_submitted = Submitted()
-        self.lease_loop = LeaseLoop(machine=self.views, submit=self.loop_submitted, clock=ManualClock())
+        self.rounds = Rounds(machine=self.views, submit=self.loop_submitted, clock=ManualClock(), session_ttl_ms=10_000)
         self.submitted = Submitted()
         self.sessions = {7}
         self.level = 1
+        # The argument `is_heartbeat` of each call of `post_for_round`.
+        self.posts: list[bool] = []
 
-    def submit_nowait(
-        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
-    ) -> None:
-        self.submitted(command, ops, on_result, timeout_s=timeout_s)
+    def plan(self) -> None:
+        for proposal in self.rounds.planner.plan():
+            self.loop_submitted(*proposal)
+
+    def submit_on_core(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+        self.submitted(command, ops, on_result)
+
+    def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:
+        self.posts.append(is_heartbeat)
+        call()
 
     async def submit(self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0) -> Result:
         self.submitted(command, ops, lambda _result: None, timeout_s=timeout_s)

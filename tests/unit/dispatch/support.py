@@ -101,8 +101,8 @@ class Views:
     def ready_in(self, _lane: bytes) -> int:
         return 0
 
-    def next_deadline_ms(self) -> int | None:
-        return self.deadline_ms
+    def next_deadline_ms(self, grace_ms: int = 0) -> int | None:
+        return None if self.deadline_ms is None else self.deadline_ms + grace_ms
 
     outdated: list[object] = field(default_factory=list)
     counters: meta_rows.StateRow = field(default_factory=meta_rows.StateRow)

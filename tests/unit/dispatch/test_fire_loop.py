@@ -3,13 +3,13 @@
 import pytest
 
 from raftsched.dispatch.fire_loop import (
+    BACKLOG_FROM,
     BACKLOG_WAIT_S,
     CLOCK_BEHIND_WAIT_S,
     READY_ENOUGH,
     READY_ENOUGH_SHARED,
     FireLoop,
 )
-from raftsched.dispatch.lease_loop import BACKLOG_FROM
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch import fire_loop
-from raftsched.dispatch.lease_loop import LeaseLoop
+from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, Rejected
@@ -22,7 +22,7 @@ class Loops:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
         self.granted: list[Leased] = []
         node.do(command_pb2.AssignShards(owners=[1] * keys.SHARDS))
-        self.lease = LeaseLoop(machine=node.machine, submit=self.submitted, clock=self.clock)
+        self.lease = LeasePlanner(machine=node.machine, submit=self.submitted, clock=self.clock)
         self.fire = fire_loop.FireLoop(
             node_id=1,
             machine=node.machine,
@@ -43,21 +43,21 @@ class Loops:
             self.node.advance(50)
             self.clock.wall = self.node.now_ms
             self.fire.step()
-            self.lease.step()
+            for proposal in self.lease.plan():
+                self.submitted(*proposal)
             while self.submitted.waiting:
                 self.submitted.resolve(self.node.do(self.submitted.commands[-len(self.submitted.waiting)]))
-                self.lease.applied(own=True)
 
     def handlers(self) -> list[str]:
         return [handler for leased in self.granted for handler in settings_of(self.node, leased, "handler")]
 
     def leases(self) -> int:
-        return self.submitted.kinds().count("lease")
+        return sum(one.HasField("lease") + len(one.lease_many.shares) for one in self.submitted.commands)
 
 
-@pytest.fixture
+@pytest.fixture(params=[2, 5])
 def loops(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Loops]:
-    node = Node(tmp_path, level=getattr(request, "param", 2))
+    node = Node(tmp_path, level=request.param)
     yield Loops(node)
     node.machine.close()
 

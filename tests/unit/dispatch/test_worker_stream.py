@@ -20,7 +20,7 @@ from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
 
-KINDS = {at: worker_pb2.LeaseBatch(kinds=[{"handler": f"handler{at}"}]).SerializeToString() for at in (1, 3)}
+KINDS = {at: worker_pb2.JobKind(handler=f"handler{at}").SerializeToString() for at in (1, 3)}
 
 
 @pytest.fixture
@@ -181,6 +181,7 @@ async def test_a_message_that_the_state_machine_refuses_ends_the_stream_with_its
         ),
         (worker_pb2.Fail(failures=[worker_pb2.Failure(started_ms=-1)]), "fail.failures[0].started_ms/ended_ms"),
         (worker_pb2.Started(started_ms=-1), "started.started_ms"),
+        (worker_pb2.Started(started_ms=2**48), "started.started_ms"),
         (worker_pb2.Heartbeat(held_tokens=range(100_001)), "heartbeat.held_tokens"),
     ],
 )
@@ -219,10 +220,10 @@ async def test_a_lost_renewal_gets_no_response(setup: Setup) -> None:
 
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_loop.step()
+    setup.core.plan()
     setup.core.loop_submitted.resolve(
         Leased(
-            7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=KINDS[3] + KINDS[1], kind_indexes=[1, 0]
+            7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=[KINDS[1], KINDS[3]], tenants=["", ""]
         )
     )
     (message,) = setup.sent()
@@ -235,9 +236,9 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 
 async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_loop.step()
+    setup.core.plan()
     setup.core.loop_submitted.resolve(
-        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=KINDS[3], kind_indexes=[0, 0])
+        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=[KINDS[3]] * 2, tenants=["", ""])
     )
     (message,) = setup.sent()
     assert message is not None
@@ -359,7 +360,7 @@ async def test_a_worker_that_does_not_read_is_refused(setup: Setup, monkeypatch:
 async def test_a_closed_stream_gets_no_more_leases_and_is_not_found_any_more(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.stream.closed()
-    setup.core.lease_loop.step()
+    setup.core.plan()
     assert setup.core.loop_submitted.commands == []
     assert setup.hub.stream_count == 0
 
@@ -392,12 +393,12 @@ async def test_credit_waits_while_much_is_unread_and_counts_once_it_is_read(
     for _ in range(2):
         setup.stream.send(ServerMessage())
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
-    setup.core.lease_loop.step()
+    setup.core.plan()
     assert setup.core.loop_submitted.commands == []
     setup.stream.send_queue.get_nowait()
     setup.stream.written()
-    setup.core.lease_loop.step()
-    assert setup.core.loop_submitted.commands[0].lease.limit == 2
+    setup.core.plan()
+    assert setup.core.loop_submitted.commands[0].lease_many.shares[0].limit == 2
 
 
 async def test_only_the_session_that_was_asked_may_respond(setup: Setup) -> None:

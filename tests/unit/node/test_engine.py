@@ -55,8 +55,8 @@ def test_leases_from_before_a_crash_are_not_released_when_the_log_is_replayed(
     )
     assert isinstance(opened, SessionOpened)
     granted: list[Leased] = []
-    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_loop.credit(1, 10)
+    engine.rounds.planner.open(1, opened.session, [QUEUE], granted.append)
+    engine.rounds.planner.credit(1, 10)
     result_of(engine, command_pb2.Command(create_jobs=create_command(3, due_ms=engine.clock.wall_ms())))
     run_until(engine, lambda: sum(len(leased.executions) for leased in granted) == 3)
     last = engine.machine.applied_index
@@ -81,8 +81,8 @@ def test_a_throttled_backlog_causes_no_lease_commands_until_the_limit_has_capaci
     limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=1)
     result_of(engine, command_pb2.Command(put_limit=limit))
     granted: list[Leased] = []
-    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_loop.credit(1, 10)
+    engine.rounds.planner.open(1, opened.session, [QUEUE], granted.append)
+    engine.rounds.planner.credit(1, 10)
     create = create_command(50, due_ms=engine.clock.wall_ms(), tenant="t")
     result_of(engine, command_pb2.Command(create_jobs=create))
     for number in range(1, 4):
@@ -106,11 +106,11 @@ def test_a_throttled_backlog_causes_no_lease_commands_until_the_limit_has_capaci
 def test_a_draining_node_reports_no_credit_although_its_workers_send_some(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     engine._reports.sync_members([1, 2])
-    engine.lease_loop.open(1, 7, [QUEUE], lambda _leased: None)
-    engine.lease_loop.credit(1, 10)
+    engine.rounds.planner.open(1, 7, [QUEUE], lambda _leased: None)
+    engine.rounds.planner.credit(1, 10)
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 10
     engine.drain()
-    engine.lease_loop.credit(1, 20)
+    engine.rounds.planner.credit(1, 20)
     engine._reports.report_at_once()
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 0
     engine.close(commit=True)
@@ -216,8 +216,8 @@ def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_p
     )
     assert isinstance(opened, SessionOpened)
     granted: list[Leased] = []
-    engine.lease_loop.open(1, opened.session, [QUEUE], granted.append)
-    engine.lease_loop.credit(1, 1)
+    engine.rounds.planner.open(1, opened.session, [QUEUE], granted.append)
+    engine.rounds.planner.credit(1, 1)
     engine.submit(
         command_pb2.Command(create_jobs=create_command(due_ms=engine.machine.now_ms)), 1, lambda _result: None
     )

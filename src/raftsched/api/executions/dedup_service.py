@@ -29,12 +29,11 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
         claim = _claim_command(request, self._gate.core.machine.level)
-        result = await self._gate.submit(command_pb2.Command(claim_key=claim), context)
-        return self._outcome(result).claim
+        return (await self._change_one(command_pb2.ChangeKeys(claims=[claim]), context)).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
-        result = await self._gate.submit(command_pb2.Command(complete_key=_complete_command(request)), context)
-        return self._outcome(result).completion
+        change = command_pb2.ChangeKeys(completions=[_complete_command(request)])
+        return (await self._change_one(change, context)).completion
 
     async def BulkChangeKeys(
         self, request: dedup_pb2.BulkChangeKeysRequest, context: RpcContext
@@ -67,6 +66,12 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])
             response.MergeFromString(one.SerializeToString() * len(list(alike)))
         return response
+
+    async def _change_one(self, change: command_pb2.ChangeKeys, context: RpcContext) -> dedup_pb2.KeyOutcome:
+        (result,) = await self._change(command_pb2.Command(change_keys=change), context)
+        if isinstance(result, Rejected):
+            raise result.error
+        return self._outcome(result)
 
     async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
         """Submits a ChangeKeys command, and returns the results of its completions and then of its claims.

@@ -123,6 +123,6 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             await stream.handle(message)
 
     async def _write(self, stream: WorkerStream, context: RpcContext) -> None:
-        while (message := await stream.send_queue.get()) is not None:
+        while (message := await stream.next_message()) is not None:
             await context.write(message)
             stream.written()

@@ -596,10 +596,12 @@ class Fire(_message.Message):
     def __init__(self, shards: _Optional[_Iterable[int]] = ..., limit: _Optional[int] = ..., ahead: _Optional[bytes] = ...) -> None: ...
 
 class Tick(_message.Message):
-    __slots__ = ("limit",)
+    __slots__ = ("limit", "grace_ms")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
+    GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     limit: int
-    def __init__(self, limit: _Optional[int] = ...) -> None: ...
+    grace_ms: int
+    def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ...) -> None: ...
 
 class ExtendTicks(_message.Message):
     __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms")

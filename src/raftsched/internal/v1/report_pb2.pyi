@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,8 @@ class NodeReport(_message.Message):
     HEALTH_FIELD_NUMBER: _ClassVar[int]
     PORTS_FIELD_NUMBER: _ClassVar[int]
     SECRET_IDS_FIELD_NUMBER: _ClassVar[int]
+    WORKER_DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_OVERLOADED_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -28,7 +30,9 @@ class NodeReport(_message.Message):
     health: int
     ports: _cluster_pb2.NodePorts
     secret_ids: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    worker_delay_ms: int
+    is_overloaded: bool
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")

@@ -8,8 +8,6 @@ Reports of failures are applied in fail.py.
 from collections.abc import Iterable, Sequence
 from operator import add
 
-import numpy as np
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
@@ -74,9 +72,13 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
     """Sets LEASED executions to RUNNING. Raises InvalidField."""
     check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
-    leased, _, stale = reports.match(context, command.blocks, START, lambda found: is_in(found, STARTED_BEFORE))
+    blocks, has_own_times = command.blocks[:], context.level >= levels.LEVEL_5
+    times_ms = [(has_own_times and block.started_ms) or command.started_ms for block in blocks]
+    for time_ms in times_ms:
+        check_time(time_ms, "blocks.started_ms")
+    leased, positions, stale = reports.match(context, blocks, START, lambda found: is_in(found, STARTED_BEFORE))
     if leased:
-        reported_ms = np.full(len(leased), command.started_ms, np.int64)
+        reported_ms = arrays.ints(times_ms).repeat([len(one.executions) // keys.ID_BYTES for one in blocks])[positions]
         started_ms, _ = run_times.bounded_each(context, leased["leased_ms"], reported_ms, reported_ms)
         context.executions.write(leased.changed(status=ExecutionState.RUNNING, started_ms=started_ms))
     return Acknowledged(stale)

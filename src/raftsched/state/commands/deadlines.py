@@ -52,8 +52,8 @@ _BACKGROUND_STEPS: dict[int, Callable[[ApplyContext, bytes], None]] = {
 }
 
 
-def next_deadline_ms(context: ApplyContext) -> int | None:
-    """Returns when Tick next has work; None if it has none.
+def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
+    """Returns when a Tick with this `grace_ms` next has work; None if it has none.
 
     Sessions and run timeouts never expire before `session_floor_ms`, the end of the grace period that a new leader
     grants to workers.
@@ -61,10 +61,10 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
     times = []
     expiry_ms = _first_ms(context, keys.SESSION_EXPIRY)
     if expiry_ms is not None:
-        times.append(max(expiry_ms, context.state.session_floor_ms))
+        times.append(max(expiry_ms + grace_ms, context.state.session_floor_ms))
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
-        times.append(max(timeout_ms + _report_grace_ms(context), context.state.session_floor_ms))
+        times.append(max(timeout_ms + _report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
     for kind in (keys.START_DEADLINE, *_BACKGROUND_STEPS):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
@@ -98,12 +98,13 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     compaction.step_if_due(context)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
-        for key in _expired(context, keys.SESSION_EXPIRY, limit):
+        grace_ms = command.grace_ms if context.level >= levels.LEVEL_5 else 0
+        for key in _expired(context, keys.SESSION_EXPIRY, limit, grace_ms):
             if budget.is_spent:
                 break
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
-        for key in _expired(context, keys.RUN_TIMEOUT, limit, _report_grace_ms(context)):
+        for key in _expired(context, keys.RUN_TIMEOUT, limit, _report_grace_ms(context) + grace_ms):
             if budget.is_spent:
                 break
             _expire_run_timeout(context, key)

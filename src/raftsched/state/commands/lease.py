@@ -1,11 +1,15 @@
-"""Applies Lease, which grants ready executions to a worker's session as one block under one fencing token.
+"""Applies LeaseMany, which grants ready executions to many sessions, each as one block under its own fencing token.
 
-The ready queue chooses the executions by priority, tenant fairness and limits. This module bounds the block's size,
-ends executions that may no longer start, and writes the lease. Suspects, which are executions whose workers have
+Lease is the same for a single session.
+
+The ready queue chooses the executions by priority, tenant fairness and limits. This module bounds their size,
+ends executions that may no longer start, and writes the leases. Suspects, which are executions whose workers have
 crashed repeatedly, come from separate ready queues, so that a worker gets only a few of them at once.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import count
+from typing import NamedTuple
 
 import numpy as np
 
@@ -15,29 +19,31 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import ApplyContext
-from raftsched.state.results import Leased
-from raftsched.state.rules import traces
+from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
-from raftsched.state.rules.executions import failures, lease_blocks, notes
+from raftsched.state.rules.executions import failures, notes
+from raftsched.state.rules.executions.granting import grant
+from raftsched.state.rules.executions.lease_blocks import NewBlock
 from raftsched.state.rules.executions.transitions import LEASE, is_in
-from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
+from raftsched.state.scheduler.dealing import deal
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.selection import Selection
-from raftsched.store import arrays, keys, rows
+from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.note_rows import ProgressRow
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 4_000
 _MAX_EXECUTIONS_BEFORE_LEVEL_4 = 2_000
-# The most executions in one block that have progress from an earlier attempt. That keeps its message within the 8 MiB
-# of progress that the worker protocol allows.
+# The most executions in one selection that have progress from an earlier attempt. That keeps a message within the
+# 8 MiB of progress that the worker protocol allows.
 MAX_WITH_PROGRESS = 2_000
 # What a selection costs of the command's budget, if all its executions are ended instead of leased.
 _SELECTION_ROWS = 25
@@ -47,37 +53,143 @@ _SELECTION_ROWS = 25
 Check = Callable[[ApplyContext, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
 
 
-def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
-    """Leases a block of executions. The result is empty if the session is not open or nothing is ready.
+class Measured(NamedTuple):
+    """Selected executions, with what a lease's message carries for them."""
 
-    It is also empty on every node but the proposer, which alone sends the block to the worker.
+    found: ExecutionBatch
+    progress: Mapping[int, ProgressRow]
+    # The bytes of each execution's payload, upstreams and progress.
+    sizes: Ints
+    # How many executions, from the first on, one command may lease.
+    fitting: int
+
+
+def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
+    """Leases a block for each share whose session is open, as far as executions are ready.
+
+    The result is empty on every node but the proposer, which alone sends the blocks to the workers.
     """
-    if command.session not in context.sessions:
-        return nothing(context, command.session)
-    for buckets in context.limits.buckets:
-        if buckets.empty:
-            context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
-    queues, budget = asked_queues(context, command), Budget(context.writer)
-    for ready, max_size in sources(context, command.session):
+    leasing = _Leasing(context, command)
+    leasing.serve_all()
+    context.use_tokens(max(0, len(leasing.served) - 1))
+    return LeasedMany(leasing.leases)
+
+
+def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
+    many = command_pb2.LeaseMany(queues=command.queues, payload_bytes_limit=command.payload_bytes_limit)
+    many.shares.add(session=command.session, limit=command.limit)
+    return apply_lease_many(context, many).leases.get(0) or nothing(context, command.session)
+
+
+class _Leasing:
+    """One LeaseMany while it is applied. A share is named by its position in the command.
+
+    Invariant: each share in `served` has got exactly one block, with the next of `_tokens`.
+    """
+
+    def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany) -> None:
+        self._context = context
+        self._shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
+        self._tokens = count(context.token)
+        self._queues = asked_queues(context, command)
+        self._payload_bytes_limit = command.payload_bytes_limit
+        # How many more executions the command may lease.
+        self._left = MAX_EXECUTIONS
+        self.served: set[int] = set()
+        self.leases: dict[int, Leased] = {}
+
+    def serve_all(self) -> None:
+        context = self._context
+        sessions = {at: share.session for at, share in enumerate(self._shares) if share.session in context.sessions}
+        if not sessions:
+            return
+        for buckets in context.limits.buckets:
+            if buckets.empty:
+                context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
+        budget, suspects = Budget(context.writer), context.suspects
+        if suspects:
+            for at, session in sessions.items():
+                for ready, max_size in sources(context, session):
+                    if ready is not context.ready and at not in self.served:
+                        self._serve([at], ready, max_size, budget)
+            sessions = {
+                at: one for at, one in sessions.items() if at not in self.served and not suspects.runs_alone(one)
+            }
+        for _, alike in grouped([*map(context.worker_groups.handlers_of, sessions.values())], [*sessions]):
+            self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
+
+    def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int, budget: Budget) -> None:
+        """Makes one selection for shares whose sessions have the same handlers."""
+        context, shares = self._context, [self._shares[at] for at in positions]
+        limit = min(sum(share.limit for share in shares), max_size, self._left)
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
         # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
         # execution would otherwise cost a whole command.
-        while not budget.is_spent and (chosen := _take(context, command, ready, queues, min(command.limit, max_size))):
-            selection, found = chosen
+        while not budget.is_spent and (chosen := self._take(ready, shares, limit)):
+            selection, (found, progress, _, _), owners = chosen
             if len(taken := _startable(context, found)) < len(found):
                 ready.limits_eased(list(selection.allowance.spent))
+                owner_of = dict(zip(found.ids.tolist(), owners.tolist(), strict=True))
+                owners = arrays.ints([owner_of[execution] for execution in taken.ids.tolist()])
             if taken:
-                context.executions.write(_leased(context, command.session, taken))
-                return grant(context, command.session, taken)
+                self._grant(taken, arrays.ints(positions)[owners], progress)
+                return
             context.writer.written_rows += _SELECTION_ROWS
-    return nothing(context, command.session)
+
+    def _take(
+        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int
+    ) -> tuple[Selection, Measured, Ints] | None:
+        """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and deals them out."""
+        context = self._context
+        handlers = context.worker_groups.handlers_of(shares[0].session)
+
+        def dealt(ids: Ints) -> tuple[Measured, Ints]:
+            measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
+            return measured, deal(shares, measured.sizes[: measured.fitting])
+
+        while (selection := ready.select(self._queues, limit, handlers)).parts:
+            measured, owners = dealt(selection.ids())
+            if len(owners) == len(measured.found):
+                ready.take(selection)
+                return selection, measured, owners
+            # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of
+            # it. Cutting it off would make the tenant with the newest executions wait until all others had none left.
+            by_turn, fitting = dealt(selection.ids_by_turn())
+            # What fits into several shares depends on the order, so all executions may fit in this one.
+            limit = len(fitting) if len(fitting) < len(by_turn.found) else len(owners)
+            ready.put_back(selection, by_turn.found["profile"])
+        return None
+
+    def _grant(self, taken: ExecutionBatch, owners: Ints, progress: Mapping[int, ProgressRow]) -> None:
+        """Leases each execution to the share at its position in `owners`."""
+        context = self._context
+        served, sizes = arrays.value_counts(owners)
+        blocks = [
+            NewBlock(self._shares[at].session, next(self._tokens), slice(stop - size, stop))
+            for at, size, stop in zip(served.tolist(), sizes.tolist(), sizes.cumsum().tolist(), strict=True)
+        ]
+        block_of = served.searchsorted(owners)
+        leased = taken.changed(
+            status=ExecutionState.LEASED,
+            attempt=taken["failures"] + 1,
+            session=arrays.ints([block.session for block in blocks])[block_of],
+            token=blocks[0].token + block_of,
+            leased_ms=context.now_ms,
+            started_ms=0,
+            ended_ms=0,
+        )
+        context.executions.write(leased)
+        by_block = taken.take(owners.argsort(kind="stable")) if len(blocks) > 1 else taken
+        self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
+        self.served.update(served.tolist())
+        self._left -= len(taken)
 
 
 def nothing(context: ApplyContext, session: int) -> Leased:
     return Leased(session, context.token, (), (), (), (), ())
 
 
-def asked_queues(context: ApplyContext, command: command_pb2.Lease) -> list[int]:
+def asked_queues(context: ApplyContext, command: command_pb2.Lease | command_pb2.LeaseMany) -> list[int]:
     """Returns the ids of the command's queues that exist and are not paused, in order."""
     names = [name for name in command.queues[:SESSION_QUEUES_MAX] if name not in context.queues.pauses]
     return list(dict.fromkeys(queue for queue in map(context.catalog.find_queue, names) if queue is not None))
@@ -132,24 +244,6 @@ def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
     return taken
 
 
-def _take(
-    context: ApplyContext, command: command_pb2.Lease, ready: ReadyQueue, queues: Sequence[int], limit: int
-) -> tuple[Selection, ExecutionBatch] | None:
-    """Takes up to `limit` executions from the ready queue, or fewer if their payloads are too large."""
-    handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
-    while (selection := ready.select(queues, limit, handlers)).parts:
-        found = _fetch(context, selection.ids())
-        if count_fitting(context, found, payload_bytes_limit) == len(found):
-            ready.take(selection)
-            return selection, found
-        # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of the
-        # block. Cutting it off would make the tenant with the newest executions wait until all others had none left.
-        by_turn = _fetch(context, selection.ids_by_turn())
-        limit = count_fitting(context, by_turn, payload_bytes_limit)
-        ready.put_back(selection, by_turn["profile"])
-    return None
-
-
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
     found = context.executions.read(arrays.ints(selected))
     if not arrays.all_true(is_in(found, LEASE)):
@@ -157,20 +251,20 @@ def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBa
     return found
 
 
-def count_fitting(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> int:
-    """Returns how many executions, from the first on, fit into one block.
-
-    The block's message carries each execution's payload, its last progress and, for a dependent job, the outcomes of
-    its upstreams.
-    """
-    fitting, sizes = len(found), found.payload_bytes
-    if fitting > MAX_WITH_PROGRESS and (with_progress := notes.progress_of(context, ids := found.ids.tolist())):
-        fitting = _count_within(MAX_WITH_PROGRESS, arrays.ints([one in with_progress for one in ids]))
+def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> Measured:
+    """Reads the progress of executions, and applies the bounds on a whole selection."""
+    fitting, sizes, ids = len(found), found.payload_bytes, found.ids.tolist()
     if upstreams.any_depends(context, found):
         counts = arrays.ints(upstreams.count_each(context, found))
-        fitting = min(fitting, _count_within(upstreams.MAX_AT_ONCE, counts))
+        fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
         sizes = sizes + upstreams.BYTES_EACH * counts
-    return min(fitting, _count_within(payload_bytes_limit, sizes)) if payload_bytes_limit else fitting
+    if payload_bytes_limit:
+        fitting = min(fitting, _count_within(payload_bytes_limit, sizes))
+    if progress := notes.progress_of(context, ids) if ids else {}:
+        reported = [*map(progress.get, ids)]
+        fitting = min(fitting, _count_within(MAX_WITH_PROGRESS, arrays.ints([row is not None for row in reported])))
+        sizes = sizes + arrays.ints([len(row.value) + len(row.message) if row else 0 for row in reported])
+    return Measured(found, progress, sizes, fitting)
 
 
 def _count_within(limit: int, sizes: Ints) -> int:
@@ -189,51 +283,3 @@ def _without_cancelled(
         else:
             kept.append((execution_key, execution_row))
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
-
-
-def _leased(context: ApplyContext, session: int, taken: ExecutionBatch) -> ExecutionBatch:
-    """Returns the executions as they are at the start of their next attempt."""
-    return taken.changed(
-        status=ExecutionState.LEASED,
-        attempt=taken["failures"] + 1,
-        session=session,
-        token=context.token,
-        leased_ms=context.now_ms,
-        started_ms=0,
-        ended_ms=0,
-    )
-
-
-def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
-    """Stores the lease block, and builds the result for the worker. `taken` has the records from before the lease."""
-    lease_blocks.add(context, session, taken)
-    context.suspects.count_leased(session, taken.first("suspicion"), len(taken))
-    if not context.is_own:
-        return nothing(context, session)
-    event_counters.leased(context, taken)
-    executions, profiles = tuple(taken.ids.tolist()), tuple(taken["profile"].tolist())
-    kinds, kind_indexes = context.catalog.kinds(taken["profile"])
-    return Leased(
-        session=session,
-        token=context.token,
-        executions=executions,
-        jobs=tuple(taken["job"].tolist()),
-        scheduled_for_ms=tuple(taken["scheduled_for_ms"].tolist()),
-        attempts=(taken["failures"] + 1).tolist(),
-        profiles=profiles,
-        kinds=kinds,
-        kind_indexes=kind_indexes,
-        traces=traces.of_block(context, taken),
-        progress=notes.progress_of(context, executions),
-        payloads=_payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else (),
-        upstreams=upstreams.of_executions(context, taken) if upstreams.any_depends(context, taken) else (),
-    )
-
-
-def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
-    writer, tables = context.writer, context.tables
-    with context.prefetcher.batch("payloads", taken["job"]):
-        payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.job_keys())]
-    for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
-        (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])
-    return payloads

@@ -39,7 +39,7 @@ from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.job_keys import apply_cancel_jobs_by_key
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
-from raftsched.state.commands.lease import apply_lease
+from raftsched.state.commands.lease import apply_lease, apply_lease_many
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, pause_on_failures
 from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
@@ -173,7 +173,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "retry_now": apply_retry_now,
         "reclaim": retention.apply_reclaim,
     },
-    levels.LEVEL_5: {},
+    levels.LEVEL_5: {"lease_many": apply_lease_many},
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (

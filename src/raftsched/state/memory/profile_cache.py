@@ -10,7 +10,6 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.sums import sums
-from raftsched.model.wire_format import repeated
 from raftsched.state.memory import profiles
 from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColumns, SettingsTable, Traits
 from raftsched.state.memory.profiles import Profile
@@ -29,8 +28,6 @@ FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
 _IN_KIND = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
-_KINDS_FIELD = worker_pb2.LeaseBatch.KINDS_FIELD_NUMBER
-_ID_BOUND = 1 << 32
 
 
 class ProfileCache:
@@ -57,8 +54,7 @@ class ProfileCache:
         # The numbers in `_settings`, by the interned id of the settings.
         self._settings_numbers: dict[int, int] = {}
         self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
-        # By id of a tenant: a serialized JobKind that has only its name.
-        self._tenant_fields: dict[int, bytes] = {}
+        self._tenant_names: dict[int, str] = {}
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._latest_columns: tuple[bytes, ProfileColumns] | None = None
@@ -67,8 +63,8 @@ class ProfileCache:
         """Clears the caches that are too large. Call it between commands."""
         if len(self._profiles) > CACHED_PROFILES:
             self._profiles = {}
-        if len(self._tenant_fields) > CACHED_TENANTS:
-            self._tenant_fields = {}
+        if len(self._tenant_names) > CACHED_TENANTS:
+            self._tenant_names = {}
         if len(self._settings.decoded) > CACHED_PROFILES:
             self._forget_columns()
 
@@ -78,7 +74,7 @@ class ProfileCache:
         cached = max(
             len(self._settings.decoded),
             len(self._settings_numbers),
-            len(self._tenant_fields),
+            len(self._tenant_names),
             (self._columns.size - FEWEST_SLOTS) // 2,
         )
         if cached > 2 * self._writer.entries(self._tables.profiles):
@@ -145,21 +141,14 @@ class ProfileCache:
         older = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
         return np.concatenate((np.array(older, PROFILE_COLUMNS), records))
 
-    def kinds(self, profile_ids: Ints) -> tuple[bytes, list[int]]:
-        """Returns the profiles' settings for workers, and the index of each profile's among them.
-
-        The settings are a serialized LeaseBatch that has only `kinds`: one for each distinct tenant and settings.
-        """
+    def kinds(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
+        """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""
         columns = self.columns(profile_ids)
-        pairs = columns["settings"] * _ID_BOUND + columns["tenant"]
-        distinct = arrays.distinct(pairs)
-        settings, tenants = (numbers.tolist() for numbers in np.divmod(distinct, _ID_BOUND))
-        for tenant in set(tenants).difference(self._tenant_fields):
-            name = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
-            self._tenant_fields[tenant] = worker_pb2.JobKind(tenant=name).SerializeToString()
-        others = {number: _kind_without_tenant(self._settings.decoded[number].serialized) for number in set(settings)}
-        found = [others[number] + self._tenant_fields[tenant] for number, tenant in zip(settings, tenants, strict=True)]
-        return repeated(_KINDS_FIELD, found), distinct.searchsorted(pairs).tolist()
+        settings, tenants = columns["settings"].tolist(), columns["tenant"].tolist()
+        for tenant in set(tenants).difference(self._tenant_names):
+            self._tenant_names[tenant] = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
+        kinds = {number: _kind_without_tenant(self._settings.decoded[number].serialized) for number in set(settings)}
+        return [*map(kinds.__getitem__, settings)], [*map(self._tenant_names.__getitem__, tenants)]
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.

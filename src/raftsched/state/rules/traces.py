@@ -4,10 +4,10 @@ The context is stored per job or per triggered execution. It becomes the parent 
 one-off's first execution. Other executions get it as a span link.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from raftsched.model import levels
-from raftsched.state.context import ApplyContext
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import keys, rows
 from raftsched.store.cursors import find_among
 from raftsched.store.executions.batch import ExecutionBatch
@@ -30,18 +30,18 @@ def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> No
         context.writer.delete_many(context.tables.traces, [kind + key for key in found])
 
 
-def of_block(context: ApplyContext, leased: ExecutionBatch) -> list[worker_pb2.TraceContext]:
-    """Returns the distinct trace contexts of the leased executions, each with its execution ids."""
+def of_executions(context: ApplyContext, leased: ExecutionBatch) -> dict[int, tuple[bytes, bool]]:
+    """Returns, by execution id, the trace context of each execution that has one, and whether it is a span link."""
     if not context.writer.has_rows(context.tables.traces):
-        return []
+        return {}
     execution_keys = leased.execution_keys()
     of_triggers = _find(context, OF_EXECUTION, execution_keys)
     of_jobs = _find(context, OF_JOB, leased.job_keys())
     if not of_triggers and not of_jobs:
-        return []
+        return {}
     job_rows = job_table.get_many(context.writer, list(of_jobs))
     recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
-    traced: dict[tuple[bytes, bool], list[int]] = {}
+    traced = {}
     for execution_key, execution_row in zip(execution_keys, leased.rows(), strict=True):
         job_key = execution_row[rows.EXECUTION_JOB]
         if execution_key in of_triggers:
@@ -53,8 +53,15 @@ def of_block(context: ApplyContext, leased: ExecutionBatch) -> list[worker_pb2.T
             )
         else:
             continue
-        traced.setdefault(group, []).append(keys.unpack_id(execution_key))
-    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in traced.items()]
+        traced[keys.unpack_id(execution_key)] = group
+    return traced
+
+
+def messages(executions: Sequence[int], traced: Mapping[int, tuple[bytes, bool]]) -> list[worker_pb2.TraceContext]:
+    """Returns the distinct trace contexts of some executions, each with its execution ids."""
+    own = [execution for execution in executions if execution in traced]
+    by_trace = grouped([traced[execution] for execution in own], own)
+    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in by_trace]
 
 
 def _find(context: ApplyContext, kind: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:

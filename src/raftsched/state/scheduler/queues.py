@@ -136,7 +136,7 @@ class Queues:
     # --- changing ---
 
     def take_filled(self) -> Collection[str]:
-        """Returns the queues that became non-empty since the last call. The lease loop is the only caller."""
+        """Returns the queues that became non-empty since the last call. The lease planner is the only caller."""
         filled, self._filled = self._filled, {}
         return filled
 

@@ -48,7 +48,7 @@ class ReadyQueue:
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()
         # The same for the default limit and for the rates of keys. Their times are by the bucket clocks (buckets.py),
-        # and only decide when the lease loop proposes.
+        # and only decide when the lease planner proposes.
         self._default_throttles, self._key_throttles = Throttles(), Throttles()
         self._all_throttles = self._throttles, self._default_throttles, self._key_throttles
         self._throttled_by_key: ByKey = {}

@@ -154,7 +154,7 @@ class Suspects(Generic[Ready]):
 
         The newest session of a worker group is chosen, since it is most likely the worker that restarted after the
         crash. The result depends on which lanes this node has found blocked by limits, and that may differ between
-        nodes. Only the lease loop may therefore act on it; the state machine must not.
+        nodes. Only the lease planner may therefore act on it; the state machine must not.
         """
         alone = self._ready.get(ALONE)
         if alone is None:

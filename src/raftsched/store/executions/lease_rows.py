@@ -1,49 +1,84 @@
-"""Builds and shortens stored leases (rows.LeaseRow) by array operations."""
+"""Builds and shortens stored leases (rows.LeaseRow), with one set of array operations for any number of them."""
 
 from collections.abc import Sequence
+from itertools import pairwise
 
 import numpy as np
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints
-from raftsched.store.executions.batch import ExecutionBatch
 
 _PROFILE_COUNT = np.dtype([("profile", ">u4"), ("count", ">u4")])
+# A lease's position and a profile's id are combined into one number, with the id in these low bits.
+_PROFILE_BITS = 32
 
 
-def pack(leased_ms: int, run_timeouts_ms: Sequence[int], ids: Ints, profiles: Ints, counts: Ints) -> bytes:
-    """Returns the row of a lease that has `counts[i]` executions with the profile `profiles[i]`."""
-    pairs = np.empty(len(profiles), _PROFILE_COUNT)
-    pairs["profile"], pairs["count"] = profiles, counts
-    head = rows.LEASE_HEAD.pack(leased_ms, len(run_timeouts_ms), len(pairs))
-    return b"".join((head, id_columns.pack_ids(run_timeouts_ms), pairs.tobytes(), arrays.pack(ids)))
+def pack_each(
+    leased_ms: int, timeouts_ms: Sequence[Sequence[int]], leases: Ints, ids: Ints, profiles: Ints
+) -> list[bytes]:
+    """Returns the rows of new leases, given the distinct run timeouts of each.
+
+    `leases` ascends, and has the position of each execution's lease.
+    """
+    heads = [(leased_ms, id_columns.pack_ids(of_lease)) for of_lease in timeouts_ms]
+    return _rows(heads, leases, ids, *arrays.value_counts(leases << _PROFILE_BITS | profiles))
 
 
-class PackedLease:
-    def __init__(self, value: bytes) -> None:
-        self.leased_ms: int
-        self.leased_ms, timeouts, profiles = rows.LEASE_HEAD.unpack_from(value)
-        counts_at = rows.LEASE_HEAD.size + keys.ID_BYTES * timeouts
-        ids_at = counts_at + _PROFILE_COUNT.itemsize * profiles
-        self.run_timeouts_ms = id_columns.unpack_ids(value[rows.LEASE_HEAD.size : counts_at])
-        self._counts, self._ids = value[counts_at:ids_at], value[ids_at:]
+def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) -> list[bytes]:
+    """Returns the rows without these executions, and b"" for a row that has none left. The rest keeps its order.
 
-    def without(self, ended: ExecutionBatch) -> bytes | None:
-        """Returns the row without these executions, or None if none is left. What is left keeps its order.
+    `leases` has the position in `stored` of each execution's lease. Raises ImpossibleState if one is not there.
+    """
+    heads, pair_columns, held_columns = zip(*map(_split, stored), strict=True)
+    if (held_column := b"".join(held_columns)) == arrays.pack(ids):
+        return [b""] * len(stored)
+    held = arrays.unpack(held_column)
+    is_left = ~arrays.is_among(held, ids)
+    if np.count_nonzero(is_left) + len(ids) != len(held):
+        raise ImpossibleState("an execution is leased but not in its lease block")
+    pairs = np.frombuffer(b"".join(pair_columns), _PROFILE_COUNT)
+    combined = _positions(pair_columns, _PROFILE_COUNT.itemsize) << _PROFILE_BITS | arrays.ints(pairs["profile"])
+    gone = np.sort(leases << _PROFILE_BITS | profiles)
+    counts = arrays.ints(pairs["count"]) - (gone.searchsorted(combined, "right") - gone.searchsorted(combined))
+    kept = counts.nonzero()[0]
+    return _rows(heads, _positions(held_columns, keys.ID_BYTES)[is_left], held[is_left], combined[kept], counts[kept])
 
-        Raises ImpossibleState if one of them is not in the lease.
-        """
-        if self._ids == arrays.pack(ended.ids):
-            return None
-        ids = arrays.unpack(self._ids)
-        left = ids[~arrays.is_among(ids, ended.ids)]
-        if len(left) + len(ended) != len(ids):
-            raise ImpossibleState("an execution is leased but not in its lease block")
-        if not len(left):
-            return None
-        pairs, gone = np.frombuffer(self._counts, _PROFILE_COUNT), np.sort(ended["profile"])
-        profiles = arrays.ints(pairs["profile"])
-        counts = arrays.ints(pairs["count"]) - (gone.searchsorted(profiles, "right") - gone.searchsorted(profiles))
-        kept = counts.nonzero()[0]
-        return pack(self.leased_ms, self.run_timeouts_ms, left, profiles[kept], counts[kept])
+
+def deadlines_ms(row: bytes) -> list[int]:
+    """Returns the time at which each of a lease's run timeouts ends."""
+    (leased_ms, timeouts), _, _ = _split(row)
+    return [leased_ms + timeout_ms for timeout_ms in id_columns.unpack_ids(timeouts)]
+
+
+def _split(row: bytes) -> tuple[tuple[int, bytes], bytes, bytes]:
+    """Returns a row's time and packed run timeouts, its counts by profile, and its ids."""
+    leased_ms, timeouts, profiles = rows.LEASE_HEAD.unpack_from(row)
+    counts_at = rows.LEASE_HEAD.size + keys.ID_BYTES * timeouts
+    ids_at = counts_at + _PROFILE_COUNT.itemsize * profiles
+    return (leased_ms, row[rows.LEASE_HEAD.size : counts_at]), row[counts_at:ids_at], row[ids_at:]
+
+
+def _positions(columns: Sequence[bytes], item_bytes: int) -> Ints:
+    """Returns, for each item of the joined columns, the position of its column."""
+    return arrays.id_range(0, len(columns)).repeat([len(column) // item_bytes for column in columns])
+
+
+def _rows(heads: Sequence[tuple[int, bytes]], leases: Ints, ids: Ints, combined: Ints, counts: Ints) -> list[bytes]:
+    pairs = np.empty(len(counts), _PROFILE_COUNT)
+    pairs["profile"], pairs["count"] = combined & (1 << _PROFILE_BITS) - 1, counts
+    pair_columns = _divide(pairs.tobytes(), _PROFILE_COUNT.itemsize, combined >> _PROFILE_BITS, len(heads))
+    held_columns = _divide(arrays.pack(ids), keys.ID_BYTES, leases, len(heads))
+    found = []
+    for (leased_ms, timeouts), counted, held in zip(heads, pair_columns, held_columns, strict=True):
+        head = rows.LEASE_HEAD.pack(leased_ms, len(timeouts) // keys.ID_BYTES, len(counted) // _PROFILE_COUNT.itemsize)
+        found.append(head + timeouts + counted + held if held else b"")
+    return found
+
+
+def _divide(column: bytes, item_bytes: int, positions: Ints, count: int) -> list[bytes]:
+    """The reverse of `_positions`: returns `count` columns."""
+    if count == 1:
+        return [column]
+    bounds = positions.searchsorted(arrays.id_range(0, count + 1)) * item_bytes
+    return [column[start:stop] for start, stop in pairwise(bounds.tolist())]

@@ -1,7 +1,9 @@
+import pytest
+
 from raftsched.client.worker.ack_buffer import _MAX_LINGER_S
-from raftsched.dispatch.report_batcher import LONGEST_WAIT_S
+from raftsched.dispatch.rounds import LONGEST_WAIT_S
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands.deadlines import RECHECK_MS, REPORT_GRACE_MS
+from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, START_MS, SUCCEEDED, Node
@@ -55,11 +57,24 @@ def test_outcomes_that_were_batched_past_the_run_timeout_still_count(node: Node)
     node.check()
 
 
-def test_a_deferred_run_timeout_gets_no_second_grace_period(node: Node) -> None:
+def test_a_deferred_run_timeout_gets_no_second_grace_period(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.state.commands.deadlines.RECHECK_MS", 123)
     node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
     node.advance(30_000 + REPORT_GRACE_MS)
     node.tick()
-    assert (node.state_of(1), node.machine.next_deadline_ms()) == (LEASED, node.now_ms + RECHECK_MS)
+    assert (node.state_of(1), node.machine.next_deadline_ms()) == (LEASED, node.now_ms + 123)
+
+
+@pytest.mark.parametrize(("node_level", "late_ms"), [(4, 0), (5, 3_000)])
+@pytest.mark.parametrize(("ttl_ms", "timeout_ms"), [(10_000, 0), (60_000, 10_000 - REPORT_GRACE_MS)])
+def test_a_node_that_is_behind_delays_expiry(node: Node, ttl_ms: int, timeout_ms: int, late_ms: int) -> None:
+    node.run(node.open_session(ttl_ms=ttl_ms), run_timeout_ms=timeout_ms)
+    assert node.machine.next_deadline_ms(late_ms) == node.now_ms + 10_000 + late_ms
+    for by_ms in (10_000 + late_ms - 1, 1):
+        assert node.state_of(1) == LEASED
+        node.advance(by_ms)
+        node.do(command_pb2.Tick(limit=10, grace_ms=3_000))
+    assert node.state_of(1) != LEASED
 
 
 def test_no_run_times_out_during_a_new_leaders_grace_period(node: Node) -> None:

@@ -129,7 +129,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         before = {scoped: self._held_under(scoped) for scoped in self.concurrency}
         times_ms = [leasable_from_ms(self.node.machine._context, self.session, queue) for queue in QUEUES]
         block = self.node.lease(self.session, limit, *QUEUES, payload_bytes_limit=bytes_limit)
-        # The lease loop would have proposed this lease.
+        # The lease planner would have proposed this lease.
         assert not block.executions or any(at_ms is not None and at_ms <= self.node.now_ms for at_ms in times_ms)
         for scoped, concurrency in self.concurrency.items():
             held = self._held_under(scoped)

@@ -6,34 +6,59 @@ blocks alone.
 """
 
 from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.executions import lease_rows
 from raftsched.store.executions.batch import ExecutionBatch
 
 
-def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
-    """Creates a block under the current command's token, with a deadline for each distinct run timeout."""
+class NewBlock(NamedTuple):
+    session: int
+    token: int
+    # The block's executions, within the batch that is being leased.
+    part: slice
+
+
+def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewBlock]) -> None:
+    """Creates blocks, each with a deadline for each of its run timeouts. Their parts must cover `leased` in order."""
+    writer, tables, now_ms = context.writer, context.tables, context.now_ms
     columns = context.catalog.columns(profiles := leased["profile"])
-    timeouts = sorted({traits.run_timeout_ms for traits in columns.counts} - {0})
-    # Levels 1 to 3 list the profiles in order of first appearance.
+    distinct = {traits.run_timeout_ms for traits in columns.counts}
+    if len(distinct) == 1 or len(blocks) == 1:
+        timeouts = [sorted(distinct - {0})] * len(blocks)
+    else:
+        each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
+        timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
+    sizes = [block.part.stop - block.part.start for block in blocks]
+    # Levels 1 to 3 lease one block at a time, and list its profiles in order of first appearance.
     earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
-    counted = (arrays.ints([*earlier]), arrays.ints([*earlier.values()])) if earlier else arrays.value_counts(profiles)
-    block = lease_rows.pack(context.now_ms, timeouts, leased.ids, *counted)
-    context.writer.put(context.tables.leases, keys.lease(session, context.token), block)
-    for timeout_ms in timeouts:
-        key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
-        context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
+    if earlier:
+        packed = [rows.LeaseRow(now_ms, tuple(timeouts[0]), arrays.pack(leased.ids), earlier).pack()]
+    else:
+        positions = arrays.id_range(0, len(blocks)).repeat(sizes)
+        packed = lease_rows.pack_each(now_ms, timeouts, positions, leased.ids, profiles)
+    suspicion = leased.first("suspicion")
+    for (session, token, _), size, row, timeouts_ms in zip(blocks, sizes, packed, timeouts, strict=True):
+        writer.put(tables.leases, keys.lease(session, token), row)
+        for timeout_ms in timeouts_ms:
+            key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, token)
+            writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
+        context.suspects.count_leased(session, suspicion, size)
     context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
     if earlier:
-        context.limits.acquire_by_profile(columns, earlier, context.now_ms)
+        context.limits.acquire_by_profile(columns, earlier, now_ms)
     else:
-        context.limits.acquire(columns, context.now_ms)
+        context.limits.acquire(columns, now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
@@ -64,41 +89,36 @@ def count_leased(context: ApplyContext, session: int) -> int:
 def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
     """Removes `executions`, a column of packed ids, from the block with this key."""
     ended = context.executions.read(arrays.unpack(executions))
-    _remove_from(context, key, ended)
-    _release_limits(context, ended)
+    _remove_from(context, [key], np.zeros(len(ended), np.int64), ended)
 
 
 def end(context: ApplyContext, ended: ExecutionBatch) -> None:
     """Removes executions of any leases from their blocks. Pass their records from before the end of the lease."""
     tokens = ended["token"]
-    if arrays.all_true(tokens == tokens.item(0)):
-        parts = [ended]
-    else:
-        parts = [ended.take(positions) for _, positions in arrays.positions_by_value(tokens)]
-    for part in parts:
-        _remove_from(context, keys.lease(part.first("session"), part.first("token")), part)
-    _release_limits(context, ended)
+    samples = arrays.last_positions(tokens)
+    lease_keys = [*map(keys.lease, ended["session"][samples].tolist(), tokens[samples].tolist())]
+    _remove_from(context, lease_keys, tokens[samples].searchsorted(tokens), ended)
 
 
-def _release_limits(context: ApplyContext, ended: ExecutionBatch) -> None:
-    context.limits_eased(context.limits.release(context.catalog.columns(ended["profile"])))
-
-
-def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> None:
-    """Removes executions from one block. Deletes the block and its deadlines if it is then empty."""
-    block = lease_rows.PackedLease(_existing(context, key))
-    left = block.without(ended)
+def _remove_from(context: ApplyContext, lease_keys: Sequence[bytes], positions: Ints, ended: ExecutionBatch) -> None:
+    """Removes each execution from the block at its position in `lease_keys`. Deletes the blocks that become empty."""
+    writer, tables, profiles = context.writer, context.tables, ended["profile"]
+    stored = [_existing(context, key) for key in lease_keys]
+    shortened = lease_rows.without(stored, positions, ended.ids, profiles)
+    for key, before, left in zip(lease_keys, stored, shortened, strict=True):
+        if left:
+            writer.put(tables.leases, key, left)
+            continue
+        writer.delete(tables.leases, key)
+        for deadline_ms in lease_rows.deadlines_ms(before):
+            # The row of the block's deadline may be missing, because it is deleted when that deadline is reached.
+            writer.delete(tables.deadlines, keys.deadline(keys.RUN_TIMEOUT, deadline_ms, *keys.unpack_pair(key)))
     context.state.leased -= len(ended)
-    session, token = keys.unpack_pair(key)
-    context.suspects.count_leased(session, ended.first("suspicion"), -len(ended))
-    if left:
-        context.writer.put(context.tables.leases, key, left)
-        return
-    context.writer.delete(context.tables.leases, key)
-    for timeout_ms in block.run_timeouts_ms:
-        deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token)
-        # The row of the block's deadline may be missing, because it is deleted when that deadline is reached.
-        context.writer.delete(context.tables.deadlines, deadline)
+    if context.suspects:
+        for position, own in arrays.positions_by_value(positions):
+            session, _ = keys.unpack_pair(lease_keys[position])
+            context.suspects.count_leased(session, ended.records["suspicion"].item(own[0]), -len(own))
+    context.limits_eased(context.limits.release(context.catalog.columns(profiles)))
 
 
 def _existing(context: ApplyContext, key: bytes) -> bytes:

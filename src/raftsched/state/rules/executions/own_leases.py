@@ -4,7 +4,7 @@ The fencing token alone does not authorize a report, because tokens are sequenti
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from raftsched.state.context import ApplyContext, check_column
@@ -19,7 +19,7 @@ def apply_for_session(
 
     For that, the report's fencing token is overwritten with `context.token`, a new number that no lease has.
     """
-    has_lease = cache(lambda token: context.writer.get(context.tables.leases, keys.lease(session, token)) is not None)
+    has_lease = cache(partial(_has_lease, context, session))
     for report in _reports(operation):
         # If the session has no such lease, the report is either about another session's lease, or a harmless duplicate
         # about a lease that has ended. The executions' rows say which session leased them last.
@@ -28,6 +28,15 @@ def apply_for_session(
             if any(rows.ExecutionRow.unpack(execution_row).session != session for _, execution_row in found):
                 report.token = context.token
     return apply(context, operation)
+
+
+def holds_all(context: ApplyContext, session: int, operation: Any) -> bool:
+    """Whether the session holds every lease that the operation names. A token never passes to another session."""
+    return all(_has_lease(context, session, token) for token in {report.token for report in _reports(operation)})
+
+
+def _has_lease(context: ApplyContext, session: int, token: int) -> bool:
+    return context.writer.get(context.tables.leases, keys.lease(session, token)) is not None
 
 
 def _reports(operation: Any) -> Iterator[Any]:

@@ -27,8 +27,8 @@ def granted(engine: Engine) -> list[Leased]:
     opened = result_of(engine, command_pb2.Command(open_session=session))
     assert isinstance(opened, SessionOpened)
     leases: list[Leased] = []
-    engine.lease_loop.open(1, opened.session, [QUEUE], leases.append)
-    engine.lease_loop.credit(1, 10)
+    engine.rounds.planner.open(1, opened.session, [QUEUE], leases.append)
+    engine.rounds.planner.credit(1, 10)
     return leases
 
 
@@ -40,6 +40,7 @@ def create(engine: Engine, *, in_ms: int = 0, **settings: str) -> tuple[int, Job
     engine.submit_for_caller(
         command, 1, lambda result: found.append(read_created(engine.machine.view(), result)), timeout_s=60
     )
+    engine.rounds.step()
     proposed = engine.proposals_pending - before
     run_until(engine, lambda: bool(found))
     assert found[0] is not None
@@ -56,7 +57,7 @@ def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
 
 
 @pytest.mark.usefixtures("granted")
-def test_a_later_job_and_a_job_without_a_worker_get_no_head_start(engine: Engine) -> None:
+def test_a_later_job_and_a_job_without_a_worker_begin_no_round(engine: Engine) -> None:
     assert create(engine, in_ms=60_000)[0] == 1
     assert create(engine, queue="unserved")[0] == 1
 
@@ -73,8 +74,8 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
         session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000, namespace=namespace)
         opened = result_of(engine, command_pb2.Command(open_session=session))
         assert isinstance(opened, SessionOpened)
-        engine.lease_loop.open(stream, opened.session, [QUEUE], granted.append)
-        engine.lease_loop.credit(stream, 10)
+        engine.rounds.planner.open(stream, opened.session, [QUEUE], granted.append)
+        engine.rounds.planner.credit(stream, 10)
     create(engine, namespace="shop")
     assert (len(leases["bank"]), len(leases["shop"])) == (0, 1)
     assert create(engine, namespace="unserved")[0] == 1

@@ -1,0 +1,392 @@
+"""Decides which of this node's workers ask for executions in the next round, and for how many.
+
+A worker grants its stream *credit*: the number of executions that it is willing to receive. Streams with the same
+queues and handlers form a group, and one LeaseMany serves many streams of a group. The state machine then chooses the
+executions.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+
+from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.commands.lease import MAX_EXECUTIONS
+from raftsched.state.results import Leased, LeasedMany, Result
+from raftsched.store import keys
+from raftsched.store.id_columns import pack_ids
+
+# The most executions, commands and streams of a group that one round leases for. They bound the round's duration.
+LEASE_LIMIT = MAX_EXECUTIONS
+COMMANDS_AT_ONCE = 32
+STREAMS_AT_ONCE = 500
+# The most payload bytes that one command leases, since a lease reaches its worker as a single message.
+PAYLOAD_BYTES_LIMIT = 16 << 20
+# A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
+# idle workers.
+MAX_FREE_CREDIT = 10_000
+# A group that got nothing, usually because another node was faster, waits this long before it asks again. The second
+# wait applies while the group depends on a rate limit, for whose refills all nodes compete.
+EMPTY_WAIT_S = 0.005
+REFILL_WAIT_S = 0.05
+# How often each stream's group is checked against its session's handlers, which commands of other nodes can change.
+REVIEW_EVERY_S = 1.0
+
+
+@dataclass(slots=True, eq=False)
+class _Stream:
+    session: int
+    queues: tuple[str, ...]
+    # Delivers a lease. It is None once the stream has closed.
+    on_leased: Callable[[Leased], None] | None
+    # The handlers from the worker's Hello, until the replicated state is known to have them, and whether the
+    # NameHandlers command that registers them is in flight.
+    unnamed: frozenset[str]
+    is_naming: bool = False
+    # None while its handlers are being registered, and after it has closed.
+    group: "_Group | None" = None
+    # Running totals from the start of the stream: the executions that the worker accepts, and those that it has got.
+    credit_total: int = 0
+    granted: int = 0
+    # How much of the unused credit is for executions that would have to wait for a slot.
+    prefetch: int = 0
+    # The most unused credit that the stream has ever had, which estimates its worker's capacity.
+    capacity: int = 0
+    # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
+    size_limit: int = LEASE_LIMIT
+    bytes_limit: int = PAYLOAD_BYTES_LIMIT
+
+    @property
+    def limit(self) -> int:
+        return min(self.credit_total - self.granted, self.size_limit)
+
+    @property
+    def free_slots(self) -> int:
+        return max(0, min(self.credit_total - self.granted - self.prefetch, self.size_limit))
+
+
+@dataclass(slots=True, eq=False)
+class _Group:
+    """This node's streams with the same queues and handlers. `streams` counts them."""
+
+    queues: tuple[str, ...]
+    handlers: HandlerSet
+    streams: int = 0
+    # The streams that can take a lease, each with the time since which it could, longest first.
+    available: dict[_Stream, float] = field(default_factory=dict)
+    # The position in `queues` at which the next lease begins. A backlog in a fixed first queue would starve the others.
+    first_queue: int = 0
+    # The number of jobs for this group that are being created, and are due at once; see `expect`.
+    expected: int = 0
+    # When the group last got executions, and when it last got none.
+    served_s: float = -math.inf
+    emptied_s: float = -math.inf
+
+
+class LeasePlanner:
+    """The credit of this node's streams. Only the core thread uses it, and all times are monotonic.
+
+    Call `plan` only when all commands of the previous plan have their results.
+    """
+
+    def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
+        self._machine = machine
+        self._submit = submit
+        self._clock = clock
+        self._streams: dict[int, _Stream] = {}
+        # The groups of each queue, by their queues and handlers. No group is empty.
+        self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet], _Group]] = {}
+        # The groups that may have both a ready execution and an available stream, as an ordered set.
+        self._awake: dict[_Group, None] = {}
+        # The groups that the latest plan with leases has asked for.
+        self._asked: list[_Group] = []
+        self._is_stopped = False
+        # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
+        self.capacity = 0
+        # When the streams were last reviewed, and the level at that time.
+        self._reviewed = clock.monotonic(), machine.level
+        # The time since which every plan has had to leave out streams for which executions were ready.
+        self._full_since_s = math.inf
+        # Set by `plan`: since when one of its streams has waited for a place in a round, and when to plan again even if
+        # nothing changes.
+        self.wanted_s = self.due_s = math.inf
+
+    @property
+    def stream_count(self) -> int:
+        return len(self._streams)
+
+    def open(
+        self,
+        stream_id: int,
+        session: int,
+        queues: Sequence[str],
+        on_leased: Callable[[Leased], None],
+        handlers: frozenset[str] = frozenset(),
+    ) -> None:
+        """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
+        stream = self._streams[stream_id] = _Stream(session, tuple(dict.fromkeys(queues)), on_leased, handlers)
+        self._place(stream)
+
+    def close(self, stream_id: int) -> None:
+        """Removes a stream. If a round in flight still grants it executions, they are released at once."""
+        if stream := self._streams.pop(stream_id, None):
+            self.capacity -= stream.capacity
+            stream.on_leased = None
+            self._leave_group(stream)
+
+    def credit(self, stream_id: int, total: int, prefetch: int = 0, *, withdraw: bool = False) -> None:
+        """Applies a Credit message (worker.proto). A lease that is in flight is delivered even after a withdrawal."""
+        if stream := self._streams.get(stream_id):
+            stream.credit_total = min(stream.credit_total, total) if withdraw else max(stream.credit_total, total)
+            stream.prefetch = prefetch
+            grown = max(0, min(stream.credit_total - stream.granted, MAX_FREE_CREDIT) - stream.capacity)
+            stream.capacity += grown
+            self.capacity += grown
+            self._update_availability(stream)
+
+    def limit_size(self, stream_id: int, executions: int, size_bytes: int) -> None:
+        """Bounds the stream's next lease. With 0 executions, nothing is leased."""
+        if stream := self._streams.get(stream_id):
+            stream.size_limit, stream.bytes_limit = min(executions, LEASE_LIMIT), size_bytes
+            self._update_availability(stream)
+
+    def stop(self) -> None:
+        """Ends all leasing, when the node begins to drain."""
+        self._is_stopped = True
+
+    def expect(self, create: command_pb2.CreateJobs) -> None:
+        """Lets the next round fire and lease a single job whose create was just proposed, if it is due at once.
+
+        On an idle node, the job then starts after one log entry instead of three. If it is not created after all, the
+        extra commands are harmless.
+        """
+        if len(create.jobs) != 1 or (job := create.jobs[0]).schedule or job.upstreams:
+            return
+        profile = command_pb2.Profile.FromString(create.profiles[job.profile])
+        if job.due_ms > self._clock.wall_ms() or self._machine.ready_by_queue.get(profile.queue):
+            return
+        groups = self._groups.get(profile.queue, {}).values()
+        if able := [one for one in groups if one.available and one.handlers.takes(profile.handler, profile.namespace)]:
+            group = min(able, key=attrgetter("served_s"))
+            group.expected += 1
+            self._awake[group] = None
+
+    def has_backlog(self) -> bool:
+        """Whether executions are left that the streams of the latest leases could have run."""
+        return any(self._machine.leasable(queue, group.handlers) for group in self._asked for queue in group.queues)
+
+    def plan(self) -> list[Proposal]:
+        """Returns the next round's leases. The groups are served round-robin, which matters under a common limit."""
+        self.due_s = math.inf
+        if self._is_stopped:
+            return []
+        self.wanted_s = now_s = self._clock.monotonic()
+        self._review(now_s)
+        proposals: list[Proposal] = []
+        asked: list[_Group] = []
+        # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
+        claimed: dict[str, int] = {}
+        left, expected, is_full = LEASE_LIMIT, 0, False
+        for group in self._awake_groups():
+            by_queue = {queue: self._leasable(group, queue, claimed.get(queue, 0), now_s) for queue in group.queues}
+            coming, group.expected = group.expected, 0
+            if not (wanted := sum(by_queue.values()) + coming):
+                continue
+            if left <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
+                is_full = True
+                break
+            streams, is_cut_short = self._choose(group, wanted, left, now_s)
+            is_full |= is_cut_short
+            if streams:
+                likely = min(wanted, sum(stream.limit for stream in streams))
+                self.wanted_s = min(self.wanted_s, max(group.available[streams[0]], self._full_since_s))
+                proposals += self._commands(group, streams, likely)
+                asked.append(group)
+                left, expected = left - likely, expected + coming
+                claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
+        self._full_since_s = min(self._full_since_s, now_s) if is_full else math.inf
+        self._asked = asked or self._asked
+        if expected:
+            # All shards are named, because a job's shard follows from its id, which is not assigned yet.
+            fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=expected)
+            proposals.insert(0, Proposal(command_pb2.Command(fire=fire), expected, _ignore))
+        return proposals
+
+    def _awake_groups(self) -> list[_Group]:
+        for queue in self._machine.take_filled_queues():
+            self._awake.update(dict.fromkeys(self._groups.get(queue, {}).values()))
+        ready = self._machine.ready_by_queue
+        awake = [one for one in self._awake if one.available and (one.expected or any(map(ready.get, one.queues)))]
+        self._awake = dict.fromkeys(awake)
+        return sorted(awake, key=attrgetter("served_s"))
+
+    def _leasable(self, group: _Group, queue: str, claimed: int, now_s: float) -> int:
+        """Returns how many executions of a queue the group should ask for now."""
+        machine = self._machine
+        if (unclaimed := machine.ready_by_queue.get(queue, 0) - claimed) <= 0:
+            return 0
+        if count := machine.leasable(queue, group.handlers) + machine.suspects_for(queue, group.handlers):
+            return min(count, unclaimed) if self._is_due(group, 0, now_s) else 0
+        # Executions that wait for a rate limit count as leasable only after a lease has found that it has refilled.
+        return int(self._is_due(group, machine.refill_ms(queue, group.handlers), now_s))
+
+    def _is_due(self, group: _Group, refill_ms: int | None, now_s: float) -> bool:
+        """Whether to ask for executions that are leasable from this time on (0: now, None: unknown). Lowers `due_s`."""
+        if refill_ms is None:
+            return False
+        due_s = group.emptied_s + (REFILL_WAIT_S if refill_ms else EMPTY_WAIT_S)
+        if refill_ms:
+            due_s = max(due_s, now_s + (refill_ms - max(self._clock.wall_ms(), self._machine.now_ms)) / 1000)
+        if due_s > now_s:
+            self.due_s = min(self.due_s, due_s)
+        return due_s <= now_s
+
+    def _choose(self, group: _Group, wanted: int, left: int, now_s: float) -> tuple[list[_Stream], bool]:
+        """Returns the streams that have waited longest, until their free slots suffice for `wanted` executions.
+
+        Also returns whether the round's bounds cut the list short. `left` executions still fit into the round.
+        """
+        chosen: list[_Stream] = []
+        free_slots = total = 0
+        is_dealt = self._machine.level >= levels.LEVEL_5
+        most = STREAMS_AT_ONCE if is_dealt else COMMANDS_AT_ONCE
+        for stream in islice(self._admitted(group, now_s), most):
+            total += stream.limit
+            if chosen and min(total, wanted) > left:
+                return chosen, True
+            chosen.append(stream)
+            if (free_slots := free_slots + stream.free_slots if is_dealt else total) >= wanted:
+                break
+        return chosen, len(chosen) == most and total < wanted
+
+    def _admitted(self, group: _Group, now_s: float) -> Iterator[_Stream]:
+        """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""
+        if not self._machine.has_suspects():
+            yield from group.available
+            return
+        for stream in group.available:
+            times_ms = (self._machine.leasable_from_ms(stream.session, queue) for queue in group.queues)
+            if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
+                yield stream
+
+    def _commands(self, group: _Group, streams: list[_Stream], likely: int) -> Iterator[Proposal]:
+        """Yields one LeaseMany, or below level 5 a Lease for each stream."""
+        queues = group.queues[group.first_queue :] + group.queues[: group.first_queue]
+        group.first_queue = (group.first_queue + 1) % len(queues)
+        if self._machine.level < levels.LEVEL_5:
+            for one in streams:
+                lease = command_pb2.Lease(
+                    session=one.session, queues=queues, limit=one.limit, payload_bytes_limit=one.bytes_limit
+                )
+                yield Proposal(command_pb2.Command(lease=lease), one.limit, partial(self._deliver, group, [one]))
+            return
+        many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
+        for one in streams:
+            prefetch = one.limit - one.free_slots
+            many.shares.add(session=one.session, limit=one.limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
+        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, streams))
+
+    def _deliver(self, group: _Group, streams: Sequence[_Stream], result: Result) -> None:
+        if leases := leases_in(result):
+            group.served_s = self._clock.monotonic()
+        else:
+            group.emptied_s = self._clock.monotonic()
+        undelivered = []
+        for position, stream in enumerate(streams):
+            leased = leases.get(position)
+            if stream.on_leased is None:
+                undelivered += [leased] if leased else []
+                continue
+            if leased or not leases:
+                # The stream has had its turn, and goes to the end of the line.
+                group.available.pop(stream, None)
+            if leased:
+                stream.granted += len(leased.executions)
+                stream.on_leased(leased)
+            self._place(stream)
+            self._update_availability(stream)
+        self.release(undelivered)
+
+    def release(self, undelivered: Sequence[Leased]) -> None:
+        """Releases leases that reached no worker. If the command is lost, the workers' heartbeats end them later."""
+        if undelivered:
+            blocks = [
+                command_pb2.LeasedBlock(token=one.token, executions=pack_ids(one.executions)) for one in undelivered
+            ]
+            ops = sum(len(one.executions) for one in undelivered)
+            self._submit(command_pb2.Command(release=command_pb2.Release(blocks=blocks)), ops, _ignore)
+
+    def _update_availability(self, stream: _Stream) -> None:
+        """Call it after each change to the stream's credit, limits or group."""
+        if (group := stream.group) is None:
+            return
+        if stream.limit > 0:
+            group.available.setdefault(stream, self._clock.monotonic())
+            self._awake[group] = None
+        else:
+            group.available.pop(stream, None)
+
+    def _review(self, now_s: float) -> None:
+        reviewed_s, level = self._reviewed
+        if now_s - reviewed_s >= REVIEW_EVERY_S or level != self._machine.level:
+            self._reviewed = now_s, self._machine.level
+            for stream in self._streams.values():
+                self._place(stream)
+
+    def _place(self, stream: _Stream) -> None:
+        """Puts an open stream into its group. If the state lacks its handlers, registers those first."""
+        handlers = self._machine.handlers_of(stream.session)
+        if stream.unnamed and self._machine.level >= levels.LEVEL_2:
+            if handlers.all_but or not handlers.has_all(stream.unnamed):
+                self._leave_group(stream)
+                self._name_handlers(stream)
+                return
+            stream.unnamed = frozenset()
+        if stream.group is not None and stream.group.handlers == handlers:
+            return
+        self._leave_group(stream)
+        group = _Group(stream.queues, handlers)
+        for queue in stream.queues:
+            group = self._groups.setdefault(queue, {}).setdefault((stream.queues, handlers), group)
+        group.streams += 1
+        stream.group = group
+        self._update_availability(stream)
+
+    def _leave_group(self, stream: _Stream) -> None:
+        if (group := stream.group) is None:
+            return
+        stream.group = None
+        group.available.pop(stream, None)
+        group.streams -= 1
+        for queue in () if group.streams else group.queues:
+            del self._groups[queue][group.queues, group.handlers]
+            if not self._groups[queue]:
+                del self._groups[queue]
+
+    def _name_handlers(self, stream: _Stream) -> None:
+        def on_result(_result: Result) -> None:
+            if stream.on_leased is not None:
+                self._place(stream)
+            # Clearing the flag only now leaves a failed command to the next review, instead of a tight loop.
+            stream.is_naming = False
+
+        if not stream.is_naming:
+            stream.is_naming = True
+            named = command_pb2.NameHandlers(session=stream.session, handlers=sorted(stream.unnamed))
+            self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
+
+
+def leases_in(result: Result) -> Mapping[int, Leased]:
+    """Returns the leases that a command has granted, by the position of their share."""
+    if isinstance(result, LeasedMany):
+        return result.leases
+    return {0: result} if isinstance(result, Leased) and result.executions else {}
+
+
+def _ignore(_result: Result) -> None:
+    """Discards a result that no caller waits for."""

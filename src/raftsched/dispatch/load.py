@@ -1,0 +1,82 @@
+"""Measures how busy a node is with its workers, and derives from that how often they should send messages."""
+
+from collections import OrderedDict, deque
+
+# Each busy stream lengthens the exchange interval by this much. So a node gets about the same number of messages a
+# second from a fleet of any size, and each message carries more executions as the fleet grows.
+INTERVAL_PER_STREAM_S = 0.0006
+LONGEST_INTERVAL_S = 1.0
+# This many streams are served without any pacing.
+UNPACED_STREAMS = 8
+# A stream counts as busy for this long after its last lease or report. It exceeds the longest interval.
+BUSY_FOR_S = 1.5
+# A node is overloaded once every round has had this delay for OVERLOADED_AFTER_S. As in CoDel, the shortest delay
+# counts, because that tells a standing queue from a burst.
+OVERLOADED_DELAY_S = 0.2
+OVERLOADED_AFTER_S = 3.0
+# A delay is remembered for this long, and so is an overload.
+REMEMBERED_S = 3.0
+# A node cannot see how long messages wait in its connections, so workers get this multiple of its delay as grace.
+_GRACE_PER_DELAY = 4
+
+
+def grace_ms(delay_ms: int, session_ttl_ms: int) -> int:
+    """Returns how much later a worker's deadlines expire while a node is this far behind."""
+    return min(_GRACE_PER_DELAY * delay_ms, session_ttl_ms) if delay_ms >= OVERLOADED_DELAY_S * 1000 else 0
+
+
+class Load:
+    """The load of one node. The core thread changes it, except for `loop_lag_s`. All times are monotonic.
+
+    A round's *delay* is the longest time for which a worker has waited in it, for a confirmation or for a lease of
+    executions that were ready.
+    """
+
+    def __init__(self) -> None:
+        # The value of NodeExchange.interval_ms (worker.proto), as of the latest round. The event loop reads it.
+        self.interval_ms = 0
+        # How long the core thread's latest calls waited for the event loop. The event loop sets it.
+        self.loop_lag_s = 0.0
+        # When each busy stream was last active, by its id, oldest first.
+        self._busy_s: OrderedDict[int, float] = OrderedDict()
+        # (end, delay) of those recent rounds whose delay no later round has reached. So the first has the longest.
+        self._peaks: deque[tuple[float, float]] = deque()
+        # The ends of the first and the last of the latest rounds, if all had OVERLOADED_DELAY_S. Otherwise None.
+        self._slow_s: tuple[float, float] | None = None
+        self._overloaded_until_s = float("-inf")
+
+    def note_busy(self, stream_id: int, now_s: float) -> None:
+        self._busy_s[stream_id] = now_s
+        self._busy_s.move_to_end(stream_id)
+
+    def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
+        while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S:
+            self._busy_s.popitem(last=False)
+        interval_s = min((len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S, LONGEST_INTERVAL_S)
+        self.interval_ms = max(int(interval_s * 1000), int(has_backlog))
+
+    def round_ended(self, waited_s: float, now_s: float) -> None:
+        """Records a round's delay. `waited_s` lacks the waits for the event loop, one in each direction."""
+        delay_s = waited_s + 2 * self.loop_lag_s
+        while self._peaks and self._peaks[-1][1] <= delay_s:
+            self._peaks.pop()
+        self._peaks.append((now_s, delay_s))
+        if delay_s < OVERLOADED_DELAY_S:
+            self._slow_s = None
+        elif self._slow_s is None or now_s - delay_s > self._slow_s[1] + OVERLOADED_DELAY_S:
+            # No worker has waited for a while before this round, so there was no standing queue.
+            self._slow_s = now_s, now_s
+        else:
+            self._slow_s = self._slow_s[0], now_s
+            if now_s - self._slow_s[0] >= OVERLOADED_AFTER_S:
+                self._overloaded_until_s = now_s + REMEMBERED_S
+
+    def delay_ms(self, now_s: float) -> int:
+        """Returns the longest delay of the recent rounds."""
+        while self._peaks and self._peaks[0][0] < now_s - REMEMBERED_S:
+            self._peaks.popleft()
+        return int(self._peaks[0][1] * 1000) if self._peaks else 0
+
+    def is_overloaded(self, now_s: float) -> bool:
+        """Whether the node is the bottleneck, so that more workers would not run more executions."""
+        return now_s < self._overloaded_until_s

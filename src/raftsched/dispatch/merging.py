@@ -1,0 +1,95 @@
+"""Merges the commands of many workers into a few, and gives each the result that it would have got alone."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+from raftsched.dispatch.ports import Proposal
+from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DEDUP_BULK_MAX_REQUESTS
+from raftsched.state.commands.keep_notes import MAX_NOTES
+from raftsched.state.results import Acknowledged, KeysChanged, Rejected, Result
+from raftsched.store.id_columns import unpack_ids
+
+# The operations that wait for a round, each with the most that one command may carry, in the order of a round. That
+# order is the life of a lease, so no command overtakes one that it depends on. For example, a heartbeat no longer lists
+# a released lease, and would make it a lost one if it came first.
+MERGED_AT_ONCE = {
+    "change_keys": DEDUP_BULK_MAX_REQUESTS,
+    "keep_notes": MAX_NOTES,
+    "started": COMPLETED_AT_ONCE,
+    "ack": COMPLETED_AT_ONCE,
+    "fail": FAILED_AT_ONCE,
+    "release": COMPLETED_AT_ONCE,
+    "renew": 500,
+    "close_session": 1,
+}
+MAX_MERGED_BYTES = 1 << 20
+
+
+def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[Proposal], None]) -> Iterator[Proposal]:
+    """Yields the merged commands for one operation.
+
+    `propose_alone` is called for each original whose own result cannot be told from the merged one.
+    """
+    alike: dict[tuple[int, int], list[Proposal]] = {}
+    for one in waiting:
+        # These fields apply to a whole command. Usually both are 0.
+        started_ms = one.command.started.started_ms if operation == "started" else 0
+        alike.setdefault((one.command.session, started_ms), []).append(one)
+    for proposals in alike.values():
+        for part, serialized in _within_bounds(proposals, MERGED_AT_ONCE[operation]):
+            if len(part) == 1:
+                yield part[0]
+            else:
+                # Parsing concatenated messages merges them, which appends their repeated fields.
+                command = command_pb2.Command.FromString(b"".join(serialized))
+                yield Proposal(command, sum(one.ops for one in part), partial(_divide, part, propose_alone))
+
+
+def _within_bounds(proposals: Sequence[Proposal], most_ops: int) -> Iterator[tuple[list[Proposal], list[bytes]]]:
+    part: list[Proposal] = []
+    serialized: list[bytes] = []
+    ops = size_bytes = 0
+    for one in proposals:
+        data = one.command.SerializeToString()
+        if part and (ops + one.ops > most_ops or size_bytes + len(data) > MAX_MERGED_BYTES):
+            yield part, serialized
+            part, serialized, ops, size_bytes = [], [], 0, 0
+        part.append(one)
+        serialized.append(data)
+        ops, size_bytes = ops + one.ops, size_bytes + len(data)
+    yield part, serialized
+
+
+def _divide(originals: Sequence[Proposal], propose_alone: Callable[[Proposal], None], result: Result) -> None:
+    if isinstance(result, Rejected) and isinstance(result.error, InvalidField):
+        # The merged command has changed nothing. Only the worker whose part is invalid should get the error.
+        for one in originals:
+            propose_alone(one)
+    elif isinstance(result, Acknowledged) and result.stale:
+        stale = set(result.stale)
+        named = [stale.intersection(_executions(one.command)) for one in originals]
+        mentions = Counter(execution for own in named for execution in own)
+        for one, own in zip(originals, named, strict=True):
+            if any(mentions[execution] > 1 for execution in own):
+                # Two reports name this execution, and only one of them may be stale. Repeating them is harmless.
+                propose_alone(one)
+            else:
+                one.on_result(Acknowledged(sorted(own)))
+    elif isinstance(result, KeysChanged):
+        results = iter(result.results)
+        completed = [[next(results) for _ in one.command.change_keys.completions] for one in originals]
+        for one, first in zip(originals, completed, strict=True):
+            one.on_result(KeysChanged(first + [next(results) for _ in one.command.change_keys.claims]))
+    else:
+        for one in originals:
+            one.on_result(result)
+
+
+def _executions(command: command_pb2.Command) -> list[int]:
+    blocks = getattr(command, command.WhichOneof("op") or "").blocks
+    singly = [failure.execution for failure in command.fail.failures]
+    return [*unpack_ids(b"".join([block.executions for block in blocks])), *singly]

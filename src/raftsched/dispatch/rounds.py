@@ -1,0 +1,161 @@
+"""Serves all of a node's workers in rounds.
+
+A command costs about as much as a hundred executions, however small it is. So a *round* proposes everything that the
+workers have sent since the last round as one command for each operation (merging.py), followed by the leases for their
+credit (lease_planner.py). These commands share a log entry, unless they exceed its size.
+
+The next round begins when this one has been applied. As in a group commit, an idle node therefore starts a round at
+once, and rounds grow with the load. Every round takes all reports and heartbeats, but a bounded number of leases, so a
+node that is behind hands out less work, and stays in touch with its workers.
+"""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.load import UNPACED_STREAMS, Load, grace_ms
+from raftsched.dispatch.merging import MERGED_AT_ONCE, merge
+from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.state.results import Rejected, Result
+
+# A round waits at most this long for the previous one, which may have been lost in a change of leader. Together with a
+# worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/deadlines.py).
+LONGEST_WAIT_S = 0.25
+# The worker protocol promises a response within 5 s.
+TIMEOUT_S = 5.0 - LONGEST_WAIT_S
+# Rounds begin at least this fraction of the exchange interval apart, up to the longest gap. Otherwise their fixed cost
+# would use up all the time that is left.
+GAP_FRACTION = 0.15
+LONGEST_GAP_S = 0.05
+# Heartbeats alone are in no hurry. For them, each stream adds this much to the gap, up to a part of the session's TTL.
+HEARTBEAT_GAP_PER_STREAM_S = 0.0005
+HEARTBEAT_GAP_FRACTION = 0.02
+
+
+@dataclass(slots=True, eq=False)
+class _Round:
+    # The time since which a worker has waited for this round, and the number of its commands that lack a result.
+    wanted_s: float
+    unfinished: int
+    has_leases: bool
+    # The callbacks of the other commands. They run when the round ends, so that each worker gets a single message.
+    finished: list[Callable[[], None]] = field(default_factory=list)
+    # False if the round's duration says nothing about the load, because the cluster lacked a leader or a quorum.
+    is_measured: bool = True
+
+
+class Rounds:
+    """Collects the workers' commands, and begins the rounds. Only the core thread changes it.
+
+    `_waiting` needs no bound of its own, because each stream and the API limit their commands in flight.
+
+    Invariant: at most one round in flight has leases, so each plan sees the effects of all earlier ones.
+    """
+
+    def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock, session_ttl_ms: int) -> None:
+        self._machine = machine
+        self._submit = submit
+        self._clock = clock
+        self._session_ttl_ms = session_ttl_ms
+        self.load = Load()
+        self.planner = LeasePlanner(machine=machine, submit=submit, clock=clock)
+        # The commands for the next round by operation. No list is empty.
+        self._waiting: dict[str, list[Proposal]] = {}
+        # When the first of them arrived that is no heartbeat; infinite if there is none.
+        self._waiting_since_s = math.inf
+        self._in_flight: list[_Round] = []
+        # When the latest round began.
+        self._began_s = -math.inf
+        # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
+        # call `step` in time anyway. The event loop reads both.
+        self.wakes_for_work = self.wakes_for_heartbeats = True
+
+    def add(self, proposal: Proposal) -> bool:
+        """Keeps a command for the next round. Returns False if rounds do not carry its operation."""
+        command = proposal.command
+        if (operation := command.WhichOneof("op") or "") not in MERGED_AT_ONCE:
+            return False
+        if command.session and self._machine.has_leases_of(command):
+            # The restriction to one session would change nothing, and would keep the command from being merged.
+            command.session = 0
+        if operation != "renew":
+            self._waiting_since_s = min(self._waiting_since_s, self._clock.monotonic())
+        self._waiting.setdefault(operation, []).append(proposal)
+        return True
+
+    def step(self) -> float | None:
+        """Begins a round if one is due. Returns the seconds until the next call, or None to wait for an entry."""
+        now_s = self._clock.monotonic()
+        self.wakes_for_work = self.wakes_for_heartbeats = False
+        if (wait_s := self._began_s + self._gap_s() - now_s) > 0:
+            return wait_s
+        is_leasing = any(one.has_leases for one in self._in_flight)
+        leases = [] if is_leasing else self.planner.plan()
+        due_s = self._began_s + self._heartbeat_gap_s() if self._waiting else math.inf
+        if leases or min(due_s, self._waiting_since_s) <= now_s:
+            self._begin(leases, now_s)
+            return self._gap_s()
+        self.wakes_for_work, self.wakes_for_heartbeats = True, not self._waiting
+        due_s = due_s if is_leasing else min(due_s, self.planner.due_s)
+        return None if due_s == math.inf else max(0.0, due_s - now_s)
+
+    def flush(self) -> None:
+        """Proposes the waiting commands at once. Call it before the node stops, so that each gets a result."""
+        if self._waiting:
+            self._begin([], self._clock.monotonic())
+
+    def note_busy(self, stream_id: int) -> None:
+        self.load.note_busy(stream_id, self._clock.monotonic())
+
+    def leader_changed(self) -> None:
+        for one in self._in_flight:
+            one.is_measured = False
+
+    def delay_ms(self) -> int:
+        """Returns how far this node is behind with its workers, by its recent rounds and those in flight."""
+        now_s = self._clock.monotonic()
+        wanted_s = min([one.wanted_s for one in self._in_flight if one.is_measured], default=now_s)
+        return max(self.load.delay_ms(now_s), int((now_s - wanted_s) * 1000))
+
+    def _gap_s(self) -> float:
+        """Returns the least time from the beginning of the latest round to the next."""
+        return LONGEST_WAIT_S if self._in_flight else min(self.load.interval_ms / 1000 * GAP_FRACTION, LONGEST_GAP_S)
+
+    def _heartbeat_gap_s(self) -> float:
+        gap_s = (self.planner.stream_count - UNPACED_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
+        return min(gap_s, self._session_ttl_ms / 1000 * HEARTBEAT_GAP_FRACTION, LONGEST_WAIT_S)
+
+    def _begin(self, leases: list[Proposal], now_s: float) -> None:
+        waiting, self._waiting = self._waiting, {}
+        if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
+            # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
+            for one in waiting["renew"]:
+                one.command.renew.grant_timeout_ms += late_ms
+        proposals = [
+            merged
+            for operation in MERGED_AT_ONCE
+            if operation in waiting
+            for merged in merge(operation, waiting[operation], lambda one: self._submit(*one, timeout_s=TIMEOUT_S))
+        ]
+        wanted_s = min(self._waiting_since_s, self.planner.wanted_s if leases else now_s)
+        begun = _Round(wanted_s, len(proposals) + len(leases), bool(leases))
+        self._in_flight.append(begun)
+        self._began_s, self._waiting_since_s = now_s, math.inf
+        for command, ops, on_result in proposals + leases:
+            self._submit(command, ops, partial(self._on_result, begun, on_result), timeout_s=TIMEOUT_S)
+
+    def _on_result(self, own: _Round, on_result: Callable[[Result], None], result: Result) -> None:
+        own.finished.append(partial(on_result, result))
+        own.unfinished -= 1
+        own.is_measured &= not isinstance(result, Rejected)
+        if own.unfinished:
+            return
+        self._in_flight.remove(own)
+        for finish in own.finished:
+            finish()
+        now_s = self._clock.monotonic()
+        self.load.set_interval(now_s, has_backlog=self.planner.has_backlog())
+        if own.is_measured:
+            self.load.round_ended(now_s - own.wanted_s, now_s)

@@ -1,0 +1,63 @@
+"""Grants executions that a lease has taken: stores their blocks, and collects what the workers need to run them."""
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Leased
+from raftsched.state.rules import traces
+from raftsched.state.rules.dependencies import upstreams
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions.lease_blocks import NewBlock
+from raftsched.state.rules.metrics import event_counters
+from raftsched.store import keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.note_rows import ProgressRow
+
+
+def grant(
+    context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewBlock], progress: Mapping[int, ProgressRow]
+) -> list[Leased]:
+    """Returns a result for each block, but only on the proposer, which alone sends them to the workers.
+
+    `taken` has the records from before the lease, block after block.
+    """
+    lease_blocks.add(context, taken, blocks)
+    if not context.is_own:
+        return []
+    event_counters.leased(context, taken)
+    columns = taken.ids, taken["job"], taken["scheduled_for_ms"], taken["profile"]
+    ids, jobs, scheduled_for_ms, profiles = (tuple(column.tolist()) for column in columns)
+    attempts = (taken["failures"] + 1).tolist()
+    kinds, tenants = context.catalog.kinds(taken["profile"])
+    payloads = _payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else ()
+    traced = traces.of_executions(context, taken)
+    outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
+    return [
+        Leased(
+            session=session,
+            token=token,
+            executions=ids[part],
+            jobs=jobs[part],
+            scheduled_for_ms=scheduled_for_ms[part],
+            attempts=attempts[part],
+            profiles=profiles[part],
+            payloads=payloads[part] if any(payloads[part]) else (),
+            upstreams=[(one, outcomes[one]) for one in ids[part] if one in outcomes] if outcomes else (),
+            kinds=kinds[part],
+            tenants=tenants[part],
+            traces=traces.messages(ids[part], traced) if traced else [],
+            progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
+        )
+        for session, token, part in blocks
+    ]
+
+
+def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
+    writer, tables = context.writer, context.tables
+    with context.prefetcher.batch("payloads", taken["job"]):
+        payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.job_keys())]
+    for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
+        (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])
+    return payloads

@@ -1,0 +1,58 @@
+"""Deals the executions of one selection out to several sessions, like cards.
+
+Each session's *share* says how many executions it accepts, and how many of those it would only prefetch. The shares get
+one execution each in turn, first for their free slots and then for their prefetch. So no execution waits in one worker
+while another has a free slot, and the first executions of the selection, which have the highest priority, start first.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from raftsched.internal.v1.command_pb2 import LeaseShare
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints
+
+
+def deal(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
+    """Returns the position in `shares` that gets each execution, given the executions' sizes in bytes.
+
+    The shares' limits must add up to at least the number of executions. The result is shorter than `sizes` if their
+    limits in bytes leave no room for the rest, but it is never empty.
+    """
+    turns = _turns(shares, len(sizes))
+    owners, total_bytes = turns[: len(sizes)], int(sizes.sum())
+    limits_bytes = [share.bytes_limit or total_bytes for share in shares]
+    if total_bytes <= min(limits_bytes):
+        return owners
+    dealt_bytes = np.zeros(len(shares), np.int64)
+    np.add.at(dealt_bytes, owners, sizes)
+    if arrays.all_true(dealt_bytes <= arrays.ints(limits_bytes)):
+        return owners
+    return arrays.ints(_skipping_full(turns.tolist(), sizes.tolist(), limits_bytes))
+
+
+def _turns(shares: Sequence[LeaseShare], most: int) -> Ints:
+    """Returns the share whose turn it is, for each turn. No share has more than `most` turns."""
+    if len(shares) == 1:
+        return np.zeros(most, np.int64)
+    counts = arrays.ints([min(share.limit, most) for share in shares])
+    free_slots = arrays.ints([share.limit - share.prefetch for share in shares])
+    owners = arrays.id_range(0, len(shares)).repeat(counts)
+    places = arrays.id_range(0, len(owners)) - (counts.cumsum() - counts)[owners]
+    queued = places - free_slots[owners]
+    return owners[np.where(queued < 0, places, most + queued).argsort(kind="stable")]
+
+
+def _skipping_full(turns: list[int], sizes: list[int], limits_bytes: list[int]) -> list[int]:
+    """Deals one execution at a time. A share loses its turn if that execution does not fit, unless it is its first."""
+    owners: list[int] = []
+    dealt_bytes: dict[int, int] = {}
+    for owner in turns:
+        size = sizes[len(owners)]
+        if owner not in dealt_bytes or dealt_bytes[owner] + size <= limits_bytes[owner]:
+            dealt_bytes[owner] = dealt_bytes.get(owner, 0) + size
+            owners.append(owner)
+            if len(owners) == len(sizes):
+                break
+    return owners

@@ -1,0 +1,196 @@
+"""Rounds on a real state machine: when they begin, what they merge, and which result each worker gets."""
+
+import random
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
+from raftsched.dispatch.merging import MERGED_AT_ONCE
+from raftsched.dispatch.ports import Proposal
+from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
+from raftsched.dispatch.worker_messages import release_command, renew_command, started_command
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.model.errors import InvalidField
+from raftsched.state.results import Acknowledged, KeysChanged, Leased, Rejected, Result
+from raftsched.v1 import worker_pb2
+from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.machines import QUEUE, Node, ack_command
+
+
+class Setup:
+    def __init__(self, node: Node) -> None:
+        self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
+        self.rounds = Rounds(machine=node.machine, submit=self.submitted, clock=self.clock, session_ttl_ms=10_000)
+        self.granted: list[Leased] = []
+
+    def connect(self, workers: int, credit: int) -> None:
+        for _ in range(workers):
+            session = self.node.open_session()
+            self.rounds.planner.open(session, session, [QUEUE], self.granted.append)
+            self.rounds.planner.credit(session, credit)
+
+    def add(self, command: Command, ops: int = 1) -> list[Result]:
+        results: list[Result] = []
+        assert self.rounds.add(Proposal(command, ops, results.append))
+        return results
+
+    def apply_one(self) -> str | None:
+        command = self.submitted.commands.pop(0)
+        self.submitted.resolve(self.node.do(command))
+        return command.WhichOneof("op")
+
+    def run(self) -> list[str | None]:
+        """Runs a round, and returns its operations."""
+        self.clock.now_s += LONGEST_WAIT_S
+        self.rounds.step()
+        applied = []
+        while self.submitted.commands:
+            applied.append(self.apply_one())
+        return applied
+
+
+@pytest.fixture
+def setup(tmp_path: Path) -> Iterator[Setup]:
+    node = Node(tmp_path)
+    with closing(node.machine):
+        yield Setup(node)
+        node.check()
+
+
+def heartbeat(session: int, *tokens: int) -> Command:
+    return renew_command(session, worker_pb2.Heartbeat(held_tokens=tokens), 5_000)
+
+
+def outcome(result: Result) -> object:
+    if isinstance(result, KeysChanged):
+        return [*map(outcome, result.results)]
+    if isinstance(result, Acknowledged):
+        return sorted(result.stale)
+    return type(result.error) if isinstance(result, Rejected) else result
+
+
+def any_command(rng: random.Random, leased: Leased, level: int) -> Command:
+    """Returns a command that may be stale, or name executions that another one names."""
+    token, executions = leased.token + 1_000 * (rng.random() < 0.2), rng.sample(list(leased.executions), 2)
+    leases = [{"token": token, "execution_ids": executions}]
+    key = {"namespace": "default", "key": str(rng.random()), "token": token}
+    claims = [key | {"execution": executions[0], "keep_ms": 60_000}] * rng.randrange(3)
+    return rng.choice(
+        [
+            Command(fail={"failures": [{"token": token, "execution": one, "error": "no"} for one in executions]}),
+            Command(ack=ack_command(token, executions)),
+            started_command(worker_pb2.Started(leases=leases, started_ms=rng.randrange(1, 3)), level)[0],
+            release_command(worker_pb2.Release(leases=leases))[0],
+            Command(change_keys={"claims": claims, "completions": [key] * rng.randrange(3)}),
+        ]
+    )
+
+
+@pytest.mark.parametrize("level", [2, 3, 4, 5])
+@pytest.mark.parametrize("seed", range(3))
+def test_merged_commands_have_the_results_of_single_ones(tmp_path: Path, seed: int, level: int) -> None:
+    rng, singly, merging = random.Random(seed), Node(tmp_path / "a", level=level), Node(tmp_path / "b", level=level)
+    with closing(singly.machine), closing(merging.machine):
+        leases, _ = ([node.run(node.open_session(), 40) for _ in range(5)] for node in (singly, merging))
+        commands, setup = [any_command(rng, rng.choice(leases), level) for _ in range(60)], Setup(merging)
+        results = [setup.add(command, 2) for command in commands]
+        assert len(setup.run()) < 20
+        for at in sorted(range(60), key=lambda at: [*MERGED_AT_ONCE].index(commands[at].WhichOneof("op"))):
+            assert [*map(outcome, results[at])] == [outcome(singly.do(commands[at]))]
+        assert [*map(merging.state_of, range(1, 201))] == [*map(singly.state_of, range(1, 201))]
+        merging.check()
+
+
+def test_a_round_has_one_command_for_each_operation_and_responds_at_its_end(setup: Setup) -> None:
+    setup.node.create(200)
+    setup.node.fire()
+    setup.connect(50, 2)
+    assert setup.run() == ["lease_many"]
+    for leased in setup.granted:
+        setup.add(heartbeat(leased.session, leased.token))
+        confirmed = setup.add(Command(ack=ack_command(leased.token, leased.executions), session=leased.session), 2)
+        setup.rounds.planner.credit(leased.session, 4)
+    setup.clock.now_s += 0.001
+    setup.rounds.step()
+    assert ([setup.apply_one(), setup.apply_one()], confirmed) == (["ack", "renew"], [])
+    assert (setup.apply_one(), confirmed, len(setup.granted)) == ("lease_many", [Acknowledged([])], 100)
+
+
+def test_a_restricted_worker_cannot_report_on_the_lease_of_another(setup: Setup) -> None:
+    own, other = (setup.node.run(setup.node.open_session()) for _ in range(2))
+    results = [
+        setup.add(Command(ack=ack_command(one.token, one.executions), session=own.session)) for one in (own, other)
+    ]
+    setup.run()
+    assert results == [[Acknowledged([])], [Acknowledged([*other.executions])]]
+
+
+def test_an_invalid_report_fails_alone(setup: Setup) -> None:
+    leased = setup.node.run(setup.node.open_session(), 3)
+    results = [setup.add(Command(ack=ack_command(leased.token, [n], 2**62 if n == 2 else 5))) for n in (1, 2, 3)]
+    setup.run()
+    assert [outcome(result) for (result,) in results] == [[], InvalidField, []]
+
+
+def test_merged_commands_are_bounded_and_a_goodbye_follows_the_reports(setup: Setup) -> None:
+    setup.add(Command(close_session={"session": 1}))
+    for _ in range(3):
+        setup.add(Command(ack={}), MERGED_AT_ONCE["ack"] // 2)
+        setup.add(Command(keep_notes={"notes": [{"output": "x" * 8_000}] * 50}), 50)
+    assert setup.run() == ["keep_notes", "keep_notes", "ack", "ack", "close_session"]
+
+
+def test_heartbeats_overtake_a_lost_round_with_grace_but_leases_do_not(setup: Setup) -> None:
+    setup.node.create(10)
+    setup.node.fire()
+    setup.connect(1, 2)
+    setup.rounds.step()
+    setup.connect(1, 2)
+    setup.add(heartbeat(1))
+    assert setup.rounds.step() == LONGEST_WAIT_S
+    setup.clock.now_s += LONGEST_WAIT_S
+    setup.rounds.step()
+    assert setup.submitted.kinds() == ["lease_many", "renew"]
+    assert setup.submitted.commands[1].renew.grant_timeout_ms == 6_000
+    # On a slow network, some round of heartbeats is always in flight. That must not stop the leases.
+    setup.apply_one()
+    assert setup.run() == ["renew", "lease_many"]
+
+
+def test_the_heartbeats_of_a_fleet_wait_for_each_other_but_work_does_not(setup: Setup) -> None:
+    setup.connect(108, 0)
+    setup.add(heartbeat(1))
+    setup.run()
+    setup.add(heartbeat(2))
+    assert setup.rounds.step() == pytest.approx(0.05)
+    assert (setup.rounds.wakes_for_work, setup.rounds.wakes_for_heartbeats) == (True, False)
+    setup.add(Command(ack={}))
+    setup.rounds.step()
+    assert setup.submitted.kinds() == ["ack", "renew"]
+
+
+@pytest.mark.parametrize(("streams", "interval_ms"), [(2, 1), (500, 295), (5_000, 1_000)])
+def test_the_exchange_interval_follows_the_number_of_busy_streams(streams: int, interval_ms: int) -> None:
+    load = Load()
+    for stream in range(streams):
+        load.note_busy(stream, 0.0)
+    load.set_interval(1.0, has_backlog=True)
+    assert load.interval_ms == interval_ms
+    load.set_interval(2.0, has_backlog=False)
+    assert load.interval_ms == 0
+
+
+@pytest.mark.parametrize(
+    ("delays_s", "apart_s", "is_overloaded"), [([0.3], 0.25, True), ([0.9, 0.9, 0.01], 0.25, False), ([0.3], 1, False)]
+)
+def test_only_a_standing_queue_is_an_overload(delays_s: list[float], apart_s: float, is_overloaded: bool) -> None:
+    load, now_s = Load(), 0.0
+    while now_s < 2 * OVERLOADED_AFTER_S:
+        for delay_s in delays_s:
+            now_s += apart_s
+            load.round_ended(delay_s, now_s)
+    assert (load.is_overloaded(now_s), load.delay_ms(now_s)) == (is_overloaded, max(delays_s) * 1000)
+    assert (load.is_overloaded(now_s + REMEMBERED_S), load.delay_ms(now_s + REMEMBERED_S + 1)) == (False, 0)
