@@ -1,6 +1,6 @@
 """Installs the software that the compared systems need into a cache directory outside the repository.
 
-It installs pinned npm and PyPI packages, and unpacks Debian's builds of the database servers. Nothing is installed
+It installs pinned npm, PyPI and Go packages, and unpacks Debian's builds of the database servers. Nothing is installed
 system-wide, so root is not required.
 """
 
@@ -99,6 +99,25 @@ def python_packages(peer: str, wanted: Sequence[str]) -> Path:
         run_tool([str(directory / "bin" / "python"), "-m", "pip", "install", "--quiet", *wanted])
         _record_installed(directory, wanted)
     return directory / "bin"
+
+
+def go_module(peer: str, wanted: Sequence[str]) -> Path:
+    """Returns the directory of a Go module that requires packages, given as path@version. Raises CannotInstall."""
+    directory = cache_directory() / f"go-{peer}"
+    if _prepare_install(directory, wanted):
+        run_tool(["go", "mod", "init", peer], directory)
+        run_tool(["go", "get", *wanted], directory)
+        _record_installed(directory, wanted)
+    return directory
+
+
+def nats() -> Programs:
+    """Builds the NATS server. Raises CannotInstall."""
+    directory, wanted = cache_directory() / "go-nats", ["github.com/nats-io/nats-server/v2@v2.15.3"]
+    if _prepare_install(directory, wanted):
+        run_tool(["env", f"GOBIN={directory}", "go", "install", *wanted], directory)
+        _record_installed(directory, wanted)
+    return Programs(directory, {})
 
 
 def postgresql() -> Programs:

@@ -1,5 +1,6 @@
-"""Runs a temporary PostgreSQL or Redis server for one benchmark run, on a free port and with durable writes."""
+"""Runs a temporary PostgreSQL, Redis or NATS server for one benchmark run, on a free port and with durable writes."""
 
+import json
 import os
 import pwd
 import shutil
@@ -9,8 +10,8 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from bench.compare.packages import Programs, postgresql, redis
-from tests.cluster.processes import free_ports
+from bench.compare.packages import Programs, nats, postgresql, redis
+from tests.cluster.processes import Process, free_ports
 from tests.waiting import until
 
 # These follow the PostgreSQL manual's advice for a dedicated server ("Resource Consumption", "WAL Configuration"):
@@ -153,7 +154,7 @@ class Redis:
 
     def __init__(self, directory: Path) -> None:
         programs: Programs = redis()
-        directory.mkdir()
+        directory.mkdir(exist_ok=True)
         (self.port,) = free_ports(1)
         self._log = directory.parent / "redis.log"
         command = [
@@ -209,7 +210,51 @@ class Redis:
 
     def _is_ready(self) -> bool:
         assert self._process.poll() is None, self._log.read_text()[-2_000:]
+        return "Ready to accept connections" in self._log.read_text()
+
+
+class Nats:
+    """A cluster of NATS servers with JetStream. The constructor starts them and waits until they accept connections.
+
+    With `flushes`, they flush every write. Raises CannotInstall, or AssertionError if they do not start.
+    """
+
+    def __init__(self, directory: Path, nodes: int, *, flushes: bool = True) -> None:
+        program = nats().path("nats-server")
+        addresses = [f"127.0.0.1:{port}" for port in free_ports(2 * nodes)]
+        self.addresses, routes = addresses[:nodes], addresses[nodes:]
+        self._processes = []
+        for number, (address, route) in enumerate(zip(self.addresses, routes, strict=True), 1):
+            name = f"nats-{number}"
+            jetstream = {"store_dir": str(directory / name), "sync_interval": "always" if flushes else "2m"}
+            settings: dict[str, object] = {"server_name": name, "listen": address, "jetstream": jetstream}
+            if nodes > 1:
+                settings["cluster"] = {"name": "bench", "listen": route, "routes": [f"nats://{one}" for one in routes]}
+            config = directory.parent / f"{name}.conf"
+            config.write_text(json.dumps(settings, indent=2))
+            self._processes.append(Process(name, [program, "-c", str(config)], config.with_suffix(".log"), {}))
         try:
-            return self.run_query("DBSIZE") == 0
-        except ConnectionRefusedError:
-            return False
+            for process in self._processes:
+                process.start()
+            until(self._is_ready, "NATS serves")
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def pids(self) -> list[int]:
+        return [process.pid for process in self._processes]
+
+    def close(self) -> None:
+        try:
+            for process in self._processes:
+                if process.alive:
+                    process.terminate(_STOP_TIMEOUT_S)
+        finally:
+            for process in self._processes:
+                process.kill()
+
+    def _is_ready(self) -> bool:
+        for process in self._processes:
+            process.require_alive()
+        return all("Server is ready" in process.log_path.read_text() for process in self._processes)

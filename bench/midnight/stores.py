@@ -8,8 +8,9 @@ import pickle
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from bench.apply_hot_path import START_MS, Bench
@@ -33,18 +34,24 @@ convert_request = getattr(creation, "converted" if VERSION == "0.3.0" else "conv
 def _requests(specs: Iterable[JobSpec]) -> Iterator[job_pb2.BatchCreateJobsRequest]:
     batcher = Batcher("default")
     yield from filter(None, map(batcher.add, specs))
-    yield batcher.batch
+    if batcher.batch.jobs:
+        yield batcher.batch
+
+
+def _apply(bench: Bench, command: command_pb2.Command, jobs: int = 1) -> None:
+    result = bench.apply("create", command, jobs)
+    assert not isinstance(result, Rejected), result
+
+
+def create_jobs(bench: Bench, specs: Iterable[JobSpec]) -> None:
+    now_ms, level = bench.now_ms, bench.machine.level
+    for request in _requests(specs):
+        _apply(bench, convert_request(request, now_ms, no_calendar, level=level), len(request.jobs))
 
 
 def register(bench: Bench, load: Load) -> None:
-    due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.machine.level
-
-    def apply(command: command_pb2.Command, jobs: int = 1) -> None:
-        result = bench.apply("create", command, jobs)
-        assert not isinstance(result, Rejected), result
-
-    for request in _requests(load.jobs(due_time)):
-        apply(convert_request(request, START_MS, no_calendar, level=level), len(request.jobs))
+    due_time, apply = datetime.fromtimestamp(DUE_MS / 1_000, UTC), partial(_apply, bench)
+    create_jobs(bench, load.jobs(due_time))
     for number, nodes in enumerate(load.workflows(due_time)):
         apply(create_workflow_command([node_message(node, "default") for node in nodes], f"flow-{number}", START_MS))
     for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
@@ -56,18 +63,26 @@ def register(bench: Bench, load: Load) -> None:
     bench.commit()
 
 
-def filled_store(load: Load, cache: Path) -> Path:
-    """Returns the directory in `cache` with this release's store for the load. Fills the store if it is missing."""
-    parts = (VERSION, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
-    store = cache / "_".join(map(str, parts))
+def cached(store: Path, fill: Callable[[Path], object]) -> Path:
+    """Returns `store`. If it is missing, `fill` creates it under another name, so that it never exists half filled."""
     if not store.exists():
-        cache.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=cache) as scratch:
-            filling = Bench(Path(scratch) / "store", 500_000)
-            register(filling, load)
-            filling.machine.close()
+        store.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=store.parent) as scratch:
+            fill(Path(scratch) / "store")
             (Path(scratch) / "store").rename(store)
     return store
+
+
+def filled_store(load: Load, cache: Path) -> Path:
+    """Returns the directory in `cache` with this release's store for the load. Fills the store if it is missing."""
+
+    def fill(store: Path) -> None:
+        filling = Bench(store, 500_000)
+        register(filling, load)
+        filling.machine.close()
+
+    parts = (VERSION, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
+    return cached(cache / "_".join(map(str, parts)), fill)
 
 
 def filled_store_of(python: str, load: Load, cache: Path) -> Path:

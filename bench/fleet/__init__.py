@@ -1,0 +1,1 @@
+"""Measures a fleet of many small workers whose handlers take time. See `python -m bench.fleet --help`."""

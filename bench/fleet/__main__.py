@@ -1,0 +1,174 @@
+"""Measures a fleet of many small workers whose handlers take time.
+
+    python -m bench.fleet [SCENARIO] [--workers 50 200 500] [--nodes 1 3] [--systems raftsched asynq nats]
+    python -m bench.fleet --systems raftsched release release-workers --release CHECKOUT --rounds 3
+
+Scenarios:
+* backlog: connected workers get a deep backlog.
+* idle: there are no jobs.
+* start: all workers start at once into a backlog.
+* failover: the leader is killed during a backlog, which is then drained.
+* midnight: the mixed workload of bench.midnight comes due, and is drained.
+
+Each run prints a line of JSON and is merged into --out. The exit code is 1 if a run gave no figure, or if this
+checkout's nodes ran a job twice, left one unfinished or lost a session.
+
+Output fields:
+* per_s: jobs per second whose handler ended for the first time; in a failover, before the kill.
+* slots_busy: per_s as a share of the rate that the slots allow.
+* cores, cpu_us_per_execution: the CPU use of each node, and of all workers together.
+* to_rate_s: the time from the start or the kill until the rate stays at 80 % of per_s; null if it never does.
+* drain_s: the time from the due time until the cluster has stored the last completion.
+* unfinished: jobs that have not run, or that the cluster has not completed, after --timeout-s.
+* sessions: the sessions at the end; null if the node did not respond.
+* sessions_lost, sessions_lapsed: how often a session ended, and how often a worker stopped its handlers because no
+  renewal arrived.
+* ran, ran_twice, each_second: the jobs that ran, that ran more than once, and that ran in each second of the run.
+* node_mib: the highest private memory of any node.
+"""
+
+import argparse
+import itertools
+import json
+import resource
+import shutil
+import sys
+import tempfile
+import time
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Any
+
+from bench.compare.packages import CannotInstall, cache_directory
+from bench.fleet import results
+from bench.fleet.meter import NoFigure
+from bench.fleet.peers import TITLES, Peer
+from bench.fleet.point import Point
+from bench.fleet.scenarios import SCENARIOS, Checkout, Raftsched
+from bench.hot_bucket import RESULTS
+from bench.support.machine import describe_run
+from raftsched.client import RaftschedError
+
+_USUAL = Point()
+_BACKLOGS = {"failover": 300_000, "midnight": 2_000_000}
+# Redis replays its whole log at each start, so asynq gets no more jobs than it needs.
+_ASYNQ_BACKLOG = 200_000
+_FAULTS = ("ran_twice", "unfinished", "sessions_lost", "sessions_lapsed")
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("scenario", nargs="?", default=_USUAL.scenario, choices=SCENARIOS)
+    parser.add_argument("--workers", type=int, nargs="+", default=[_USUAL.workers], help="sizes of the fleet (500)")
+    parser.add_argument("--nodes", type=int, nargs="+", choices=(1, 3, 5), help="sizes of the cluster (1; failover: 3)")
+    parser.add_argument("--language", default=_USUAL.language, choices=("go", "python"), help="the workers' SDK (go)")
+    parser.add_argument("--protected", action="store_true", help="use TLS, the cluster secret and roles")
+    parser.add_argument(
+        "--backlog", type=int, help="due jobs (600,000; asynq: 200,000; failover: 300,000; midnight: 2,000,000)"
+    )
+    for name, meaning in {
+        "slots": "handlers that each worker runs at once",
+        "handler_ms": "mean time of a handler",
+        "warm_up_s": "time under load before the measurement",
+        "measure_s": "length of the measurement",
+        "registered": "midnight: total number of jobs, if more than the backlog",
+        "start_s": "midnight: time for nodes and workers to start",
+        "timeout_s": "failover and midnight: longest wait for the drain",
+    }.items():
+        usual = getattr(_USUAL, name)
+        parser.add_argument(
+            f"--{name.replace('_', '-')}", type=type(usual), default=usual, help=f"{meaning} ({usual:g})"
+        )
+    parser.add_argument(
+        "--systems",
+        nargs="+",
+        default=["raftsched"],
+        choices=("raftsched", "release", "release-workers", *TITLES),
+        help="measured in turns; release-workers has this checkout's nodes, and asynq always has one server",
+    )
+    parser.add_argument("--release", type=Path, help="a checkout of another release, which is installed in its .venv")
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--prepare", action="store_true", help="only build the programs and fill the stores")
+    parser.add_argument("--stores", type=Path, help="caches the filled stores (stores in $RAFTSCHED_BENCH_CACHE)")
+    parser.add_argument("--data", type=Path, help="put each run's data and logs below this directory")
+    parser.add_argument("--keep", action="store_true", help="keep each run's data and logs")
+    parser.add_argument("--out", type=Path, default=RESULTS / "fleet.json")
+    arguments = parser.parse_args()
+    scenario, systems = arguments.scenario, set(arguments.systems)
+    arguments.nodes = arguments.nodes or [3 if scenario == "failover" else 1]
+    if min(*arguments.workers, arguments.slots, arguments.rounds) < 1:
+        parser.error("--workers, --slots and --rounds must be at least 1")
+    if bool(systems & {"release", "release-workers"}) != bool(arguments.release):
+        parser.error("use --release together with --systems release or release-workers")
+    if systems & set(TITLES) and (scenario != "backlog" or arguments.protected or arguments.language != "go"):
+        parser.error("asynq and nats run only the scenario backlog, with Go workers and without --protected")
+    if scenario == "failover" and 1 in arguments.nodes:
+        parser.error("a failover needs at least three nodes")
+    if scenario == "midnight" and (arguments.protected or arguments.start_s >= 60):
+        parser.error("midnight needs a --start-s below 60, and shifts the clock, which --protected does not allow")
+    return arguments
+
+
+def system_of(name: str, arguments: argparse.Namespace) -> Raftsched | Peer:
+    stores = (arguments.stores or cache_directory() / "stores").resolve()
+    if name in TITLES:
+        return Peer(name, stores)
+    own = Checkout()
+    if name == "raftsched":
+        return Raftsched(own, own, stores)
+    root = arguments.release.resolve()
+    other = Checkout(root, str(root / ".venv" / "bin" / "python"))
+    return Raftsched(other if name == "release" else own, other, stores)
+
+
+def point_of(name: str, workers: int, nodes: int, arguments: argparse.Namespace) -> Point:
+    given = Point(**{field.name: getattr(arguments, field.name) for field in fields(Point)})
+    usual = _ASYNQ_BACKLOG if name == "asynq" else _BACKLOGS.get(given.scenario, _USUAL.backlog)
+    backlog = 0 if given.scenario == "idle" else given.backlog or usual
+    return replace(given, workers=workers, nodes=1 if name == "asynq" else nodes, backlog=backlog)
+
+
+def measure(system: Raftsched | Peer, point: Point, arguments: argparse.Namespace) -> dict[str, Any]:
+    """Runs one point and prints its figures. A failed run has only the field "error", so that a sweep can continue."""
+    directory, began_s = Path(tempfile.mkdtemp(prefix="raftsched-fleet-", dir=arguments.data)).resolve(), time.time()
+    try:
+        figures = system.run(point, directory)
+    except (AssertionError, CannotInstall, NoFigure, RaftschedError) as error:
+        figures = {"error": str(error)}
+    finally:
+        if not arguments.keep:
+            shutil.rmtree(directory)
+    line = {"system": system.title, "nodes": point.nodes, "workers": point.workers, **figures}
+    print(json.dumps({**line, "took_s": round(time.time() - began_s)}), flush=True)
+    return figures
+
+
+def main() -> int:
+    arguments = parse()
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    systems = {name: system_of(name, arguments) for name in arguments.systems}
+    plan: dict[tuple[str, Point], list[dict[str, Any]]] = {
+        (name, point_of(name, workers, nodes, arguments)): []
+        for workers, nodes, name in itertools.product(arguments.workers, arguments.nodes, systems)
+    }
+    if arguments.prepare:
+        for name, point in plan:
+            print(systems[name].prepare(point))
+        return 0
+    header, has_failed = describe_run(arguments.data), False
+    for number in range(arguments.rounds):
+        for (name, point), runs in reversed(plan.items()) if number % 2 else plan.items():
+            figures = measure(systems[name], point, arguments)
+            if "error" in figures or (name in ("raftsched", "release-workers") and any(map(figures.get, _FAULTS))):
+                has_failed = True
+            if "error" not in figures:
+                runs.append(header | figures)
+                results.merge(arguments.out, systems[name].title, point, runs)
+    if any(plan.values()):
+        results.plot(arguments.out)
+    return int(has_failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,36 @@
+"""bench.fleet counts the jobs of a small fleet, recognizes a recovery, and merges its results."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from bench.compare.packages import CACHE_VARIABLE
+from bench.fleet import results
+from bench.fleet.meter import seconds_to_rate
+from bench.fleet.point import Point
+from bench.fleet.scenarios import Checkout, Raftsched
+from tests.conformance.builds import FAST_BUILD_ENVIRONMENT
+from tests.programs import require_program
+
+
+def test_a_small_fleet_finishes_its_backlog_after_a_failover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    require_program("go")
+    for name, value in {**FAST_BUILD_ENVIRONMENT, CACHE_VARIABLE: str(tmp_path)}.items():
+        monkeypatch.setenv(name, value)
+    point = Point("failover", nodes=3, workers=2, slots=4, handler_ms=20, backlog=600, warm_up_s=0, measure_s=0)
+    figures = Raftsched(Checkout(), Checkout(), tmp_path / "stores").run(point, tmp_path / "run")
+    assert [figures[name] for name in ("ran", "ran_twice", "unfinished", "sessions")] == [600, 0, 0, 2]
+
+
+def test_the_work_that_workers_hold_at_a_kill_is_no_recovery() -> None:
+    curve = [(float(second), ran) for second, ran in enumerate([0, 100, 100, 150, 240, 330, 420])]
+    assert seconds_to_rate(curve, 0, 100) == 3
+    assert seconds_to_rate(curve, 0, 200) is None
+
+
+def test_a_point_replaces_only_its_own_earlier_measurement(tmp_path: Path) -> None:
+    path = tmp_path / "fleet.json"
+    for workers, per_s in ((500, 1), (50, 2), (500, 3)):
+        results.merge(path, "raftsched", Point(workers=workers), [{"per_s": per_s}])
+    assert [(one["workers"], one["per_s"]) for one in json.loads(path.read_text())["points"]] == [(50, 2), (500, 3)]
