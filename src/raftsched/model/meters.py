@@ -1,6 +1,6 @@
 """Counters and histograms with bounded label cardinality. One thread writes a meter; any thread may read it."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 
 # The label value that replaces names once a meter has reached its limit of label sets.
@@ -30,6 +30,16 @@ class Series:
     def observe(self, value: float, count: int = 1) -> None:
         self.buckets[bisect_left(self.bounds, value)] += count
         self.sum += value * count
+
+    def observe_sorted_ms(self, values_ms: Sequence[int]) -> None:
+        """Observes ascending durations, in a series of seconds."""
+        start = 0
+        for bucket, bound_s in enumerate(self.bounds):
+            stop = bisect_right(values_ms, bound_s * 1000, start)
+            self.buckets[bucket] += stop - start
+            start = stop
+        self.buckets[-1] += len(values_ms) - start
+        self.sum += sum(values_ms) / 1000
 
 
 class Meter:

@@ -6,6 +6,7 @@ as metrics. It periodically proposes the timings as a command, which adds them t
 """
 
 from collections import defaultdict
+from collections.abc import Sequence
 
 from raftsched.model.meters import Meter
 from raftsched.store.queues.history_rows import STEP_MS, Figures
@@ -17,12 +18,11 @@ class _Measurements:
     def __init__(self) -> None:
         self.found: defaultdict[tuple[int, str], list[int]] = defaultdict(lambda: [0, 0, 0])
 
-    def observe(self, queue: str, now_ms: int, length_ms: int, count: int) -> None:
+    def observe(self, queue: str, now_ms: int, sorted_ms: Sequence[int]) -> None:
         summary = self.found[now_ms // STEP_MS, queue]
-        summary[0] += count
-        summary[1] += length_ms * count
-        if length_ms > summary[2]:
-            summary[2] = length_ms
+        summary[0] += len(sorted_ms)
+        summary[1] += sum(sorted_ms)
+        summary[2] = max(summary[2], sorted_ms[-1])
 
 
 class Timings:

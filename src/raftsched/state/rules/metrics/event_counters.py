@@ -5,6 +5,7 @@ therefore the cluster's total.
 """
 
 import itertools
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 
 import numpy as np
@@ -29,10 +30,9 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """
     fresh = taken.where(taken["token"] == 0)
     columns = context.catalog.columns(fresh["profile"])
-    for traits, due_ms, count in _count_pairs(columns, _due_ms(fresh, columns)):
-        queue, wait_ms = traits.source.queue, max(0, context.now_ms - due_ms)
-        context.job_metrics.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
-        context.job_metrics.timings.waits.observe(queue, context.now_ms, wait_ms, count)
+    for traits, waits_ms in _sorted_by_traits(columns, np.maximum(context.now_ms - _due_ms(fresh, columns), 0)):
+        context.job_metrics.start_delays.of((traits.source.queue,), context.now_ms).observe_sorted_ms(waits_ms)
+        context.job_metrics.timings.waits.observe(traits.source.queue, context.now_ms, waits_ms)
 
 
 def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
@@ -51,17 +51,17 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     return np.where(causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
-def _count_pairs(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
-    """Yields (traits, value, number of executions) for each distinct pair. The values are times or durations.
+def _sorted_by_traits(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, list[int]]]:
+    """Yields each of the distinct traits with the values of its executions, in ascending order.
 
     *Traits* are the job settings that many executions share, such as the queue (state/memory/profile_columns.py).
     """
-    distinct, numbers = list(columns.counts), itertools.count()
-    # Times have 48 bits, and a command has fewer than 2 ** 15 executions, so this cannot overflow.
-    pairs = values * len(distinct) + columns.each(lambda _: next(numbers)) if len(distinct) > 1 else values
-    for pair, count in arrays.counts_by_value(pairs).items():
-        value, number = divmod(pair, len(distinct))
-        yield distinct[number], value, count
+    numbers, start = itertools.count(), 0
+    if len(columns.counts) > 1:
+        values = values[columns.each(lambda _: next(numbers)).argsort()]
+    for traits, count in columns.counts.items():
+        yield traits, np.sort(values[start : start + count]).tolist()
+        start += count
 
 
 def succeeded(context: ApplyContext, ended: ExecutionBatch) -> None:
@@ -77,10 +77,9 @@ def attempts_ended(context: ApplyContext, ended: ExecutionBatch, outcome: int) -
 
 
 def _runs_ended(context: ApplyContext, ended: ExecutionBatch, outcome: str, started_ms: Ints) -> None:
-    for traits, length_ms, count in _count_pairs(
-        context.catalog.columns(ended["profile"]), ended["ended_ms"] - started_ms
-    ):
-        _finished(context, traits.source, outcome, length_ms, count)
+    columns = context.catalog.columns(ended["profile"])
+    for traits, lengths_ms in _sorted_by_traits(columns, ended["ended_ms"] - started_ms):
+        _finished(context, traits.source, outcome, lengths_ms)
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
@@ -93,7 +92,7 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
         return
     word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
     started_ms = started_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
-    _finished(context, context.catalog.profile(profile_key).source, word, ended_ms - started_ms, 1)
+    _finished(context, context.catalog.profile(profile_key).source, word, [ended_ms - started_ms])
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
@@ -123,14 +122,14 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
             context.job_metrics.stale_results.of((OTHER,), context.now_ms).add(gone)
 
 
-def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
+def _finished(context: ApplyContext, source: Source, outcome: str, sorted_ms: list[int]) -> None:
     labels = source.handler, source.queue, outcome
-    context.job_metrics.finished.of(labels, context.now_ms).add(count)
+    context.job_metrics.finished.of(labels, context.now_ms).add(len(sorted_ms))
     # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half the
     # time since 1970 or more is therefore not recorded.
-    if 0 <= length_ms < context.now_ms // 2:
-        context.job_metrics.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
-        context.job_metrics.timings.durations.observe(source.queue, context.now_ms, length_ms, count)
+    if known_ms := sorted_ms[bisect_left(sorted_ms, 0) : bisect_left(sorted_ms, context.now_ms // 2)]:
+        context.job_metrics.durations.of(labels, context.now_ms).observe_sorted_ms(known_ms)
+        context.job_metrics.timings.durations.observe(source.queue, context.now_ms, known_ms)
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:
