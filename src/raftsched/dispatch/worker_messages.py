@@ -106,40 +106,23 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     command = command_pb2.Command()
     too_large = worker_pb2.Fail()
     items = result_bytes = 0
+    add_block = command.ack.blocks.add
     for number, completed in enumerate(ack.leases):
-        count = len(completed.execution_ids)
-        for column in ("started_ms", "ended_ms"):
-            values = getattr(completed, column)
-            if len(values) != count:
-                raise ProtocolViolation(
-                    f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
-                )
-            if count and not _are_times(values[:]):
-                raise ProtocolViolation(_NO_TIME, field=f"ack.leases[{number}].{column}")
-        if len(completed.results) not in (0, count):
-            raise ProtocolViolation(
-                f"has {len(completed.results)} values for {count} execution_ids", field=f"ack.leases[{number}].results"
-            )
-        if len(completed.result_encodings) not in (0, len(completed.results)):
-            raise ProtocolViolation(
-                f"has {len(completed.result_encodings)} values for {len(completed.results)} results",
-                field=f"ack.leases[{number}].result_encodings",
-            )
-        items = _check_items(items + count, "ack.leases")
-        fitting, results = completed, completed.results[:]
+        ids, started_ms, ended_ms, results, encodings = _checked_columns(completed, number)
+        items = _check_items(items + len(ids), "ack.leases")
         size_bytes = len(b"".join(results))
         if size_bytes > RESULT_MAX_BYTES and max(map(len, results)) > RESULT_MAX_BYTES:
             fitting = _without_too_large(completed, too_large)
-            results = fitting.results[:]
+            ids, started_ms, ended_ms, results, encodings = _checked_columns(fitting, number)
             size_bytes = sum(map(len, results))
         result_bytes += size_bytes
-        command.ack.blocks.add(
-            token=fitting.token,
-            executions=pack_ids(fitting.execution_ids[:]),
-            started_ms=pack_ids(fitting.started_ms[:]),
-            ended_ms=pack_ids(fitting.ended_ms[:]),
+        add_block(
+            token=completed.token,
+            executions=pack_ids(ids),
+            started_ms=pack_ids(started_ms),
+            ended_ms=pack_ids(ended_ms),
             results=results,
-            result_encodings=_packed_encodings(fitting.result_encodings[:]),
+            result_encodings=_packed_encodings(encodings),
         )
     if result_bytes > MAX_RESULT_BYTES:
         raise ProtocolViolation(
@@ -149,6 +132,28 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     command.ack.SetInParent()
     parts = in_parts(command, items - len(too_large.failures))
     return parts + in_parts(*fail_command(too_large)) if too_large.failures else parts
+
+
+def _checked_columns(
+    completed: worker_pb2.Completed, number: int
+) -> tuple[list[int], list[int], list[int], list[bytes], Sequence[int]]:
+    """Returns the columns of `Ack.leases[number]` as lists, which are much faster to read. Raises ProtocolViolation."""
+    ids, started_ms, ended_ms = completed.execution_ids[:], completed.started_ms[:], completed.ended_ms[:]
+    results, encodings = completed.results[:], completed.result_encodings[:]
+
+    def violation(column: str, problem: str) -> ProtocolViolation:
+        return ProtocolViolation(problem, field=f"ack.leases[{number}].{column}")
+
+    for column, times_ms in (("started_ms", started_ms), ("ended_ms", ended_ms)):
+        if len(times_ms) != len(ids):
+            raise violation(column, f"has {len(times_ms)} values for {len(ids)} execution_ids")
+        if ids and not _are_times(times_ms):
+            raise violation(column, _NO_TIME)
+    if results and len(results) != len(ids):
+        raise violation("results", f"has {len(results)} values for {len(ids)} execution_ids")
+    if encodings and len(encodings) != len(results):
+        raise violation("result_encodings", f"has {len(encodings)} values for {len(results)} results")
+    return ids, started_ms, ended_ms, results, encodings
 
 
 def _packed_encodings(encodings: Sequence[int]) -> bytes:
