@@ -1,4 +1,4 @@
-"""The fire and lease loops on a real state machine, with workers that have different handlers."""
+"""The fire loop and the lease planner on a real state machine, with workers that have different handlers."""
 
 from collections.abc import Iterator
 from pathlib import Path
