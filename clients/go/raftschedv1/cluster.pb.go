@@ -273,6 +273,8 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DEAD_LETTERS HealthProblemKind = 7
 	// A rule has open alerts.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALERT HealthProblemKind = 8
+	// A member cannot keep up with its workers, so more workers would not help. It is still SERVING. Since 0.5.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_NODE_OVERLOADED HealthProblemKind = 9
 )
 
 // Enum value maps for HealthProblemKind.
@@ -287,17 +289,19 @@ var (
 		6: "HEALTH_PROBLEM_KIND_FAILING",
 		7: "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8: "HEALTH_PROBLEM_KIND_ALERT",
+		9: "HEALTH_PROBLEM_KIND_NODE_OVERLOADED",
 	}
 	HealthProblemKind_value = map[string]int32{
-		"HEALTH_PROBLEM_KIND_UNSPECIFIED":  0,
-		"HEALTH_PROBLEM_KIND_NODE":         1,
-		"HEALTH_PROBLEM_KIND_ALARM":        2,
-		"HEALTH_PROBLEM_KIND_CHANNEL":      3,
-		"HEALTH_PROBLEM_KIND_NO_WORKER":    4,
-		"HEALTH_PROBLEM_KIND_NO_HANDLER":   5,
-		"HEALTH_PROBLEM_KIND_FAILING":      6,
-		"HEALTH_PROBLEM_KIND_DEAD_LETTERS": 7,
-		"HEALTH_PROBLEM_KIND_ALERT":        8,
+		"HEALTH_PROBLEM_KIND_UNSPECIFIED":     0,
+		"HEALTH_PROBLEM_KIND_NODE":            1,
+		"HEALTH_PROBLEM_KIND_ALARM":           2,
+		"HEALTH_PROBLEM_KIND_CHANNEL":         3,
+		"HEALTH_PROBLEM_KIND_NO_WORKER":       4,
+		"HEALTH_PROBLEM_KIND_NO_HANDLER":      5,
+		"HEALTH_PROBLEM_KIND_FAILING":         6,
+		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":    7,
+		"HEALTH_PROBLEM_KIND_ALERT":           8,
+		"HEALTH_PROBLEM_KIND_NODE_OVERLOADED": 9,
 	}
 )
 
@@ -2845,7 +2849,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xc3\x02\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xec\x02\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -2855,7 +2859,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x1eHEALTH_PROBLEM_KIND_NO_HANDLER\x10\x05\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
-	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b*\xa7\x01\n" +
+	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +
+	"#HEALTH_PROBLEM_KIND_NODE_OVERLOADED\x10\t*\xa7\x01\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALARM_KIND_DEAD_LETTERS\x10\x01\x12\x13\n" +

@@ -33,6 +33,8 @@ const (
 	ExplainReason_EXPLAIN_REASON_DISKS_FULL ExplainReason = 2
 	// The replicated clock is ahead of the nodes' clocks, and stands still.
 	ExplainReason_EXPLAIN_REASON_CLOCK_AHEAD ExplainReason = 3
+	// Ready or due work waits while a node cannot keep up with its workers, so more workers would not help. Since 0.5.0.
+	ExplainReason_EXPLAIN_REASON_NODE_OVERLOADED ExplainReason = 4
 	// The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its queue is paused.
 	ExplainReason_EXPLAIN_REASON_QUEUE_PAUSED ExplainReason = 10
 	ExplainReason_EXPLAIN_REASON_NO_WORKER    ExplainReason = 11
@@ -114,6 +116,7 @@ var (
 		1:  "EXPLAIN_REASON_NO_QUORUM",
 		2:  "EXPLAIN_REASON_DISKS_FULL",
 		3:  "EXPLAIN_REASON_CLOCK_AHEAD",
+		4:  "EXPLAIN_REASON_NODE_OVERLOADED",
 		10: "EXPLAIN_REASON_QUEUE_PAUSED",
 		11: "EXPLAIN_REASON_NO_WORKER",
 		12: "EXPLAIN_REASON_NO_HANDLER",
@@ -162,6 +165,7 @@ var (
 		"EXPLAIN_REASON_NO_QUORUM":             1,
 		"EXPLAIN_REASON_DISKS_FULL":            2,
 		"EXPLAIN_REASON_CLOCK_AHEAD":           3,
+		"EXPLAIN_REASON_NODE_OVERLOADED":       4,
 		"EXPLAIN_REASON_QUEUE_PAUSED":          10,
 		"EXPLAIN_REASON_NO_WORKER":             11,
 		"EXPLAIN_REASON_NO_HANDLER":            12,
@@ -652,12 +656,13 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\xdc\v\n" +
+	"errorClass*\x80\f\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
 	"\x19EXPLAIN_REASON_DISKS_FULL\x10\x02\x12\x1e\n" +
-	"\x1aEXPLAIN_REASON_CLOCK_AHEAD\x10\x03\x12\x1f\n" +
+	"\x1aEXPLAIN_REASON_CLOCK_AHEAD\x10\x03\x12\"\n" +
+	"\x1eEXPLAIN_REASON_NODE_OVERLOADED\x10\x04\x12\x1f\n" +
 	"\x1bEXPLAIN_REASON_QUEUE_PAUSED\x10\n" +
 	"\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_WORKER\x10\v\x12\x1d\n" +

@@ -72,7 +72,7 @@ export class Execution {
     this.idempotencyKey = `${this.jobId}@${batch.scheduledForMs[index]}`;
     this.attempt = batch.attempts[index] ?? 1;
     this.token = batch.header.token;
-    this.job = batch.kind(index);
+    this.job = batch.job(index);
     const upstreams = batch.upstreams.size && batch.upstreams.get(this.id);
     this.upstreams = upstreams ? [...upstreams.executions, ...upstreams.others] : [];
     this.#lastProgress = batch.header.progress;

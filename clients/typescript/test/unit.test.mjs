@@ -17,8 +17,9 @@ import { LeaseBatchSchema, WorkerMessageSchema } from "raftsched/v1/worker";
 import { Dialer } from "../dist/cjs/config.js";
 import { failureOf } from "../dist/cjs/failures.js";
 import { Batch } from "../dist/cjs/session/batch.js";
-import { Credit } from "../dist/cjs/session/credit.js";
+import { planCredit } from "../dist/cjs/session/credit.js";
 import { Leases } from "../dist/cjs/session/leases.js";
+import { Prefetch } from "../dist/cjs/session/prefetch.js";
 import { LeaseStates, State } from "../dist/cjs/session/shared.js";
 import { tokenSource } from "../dist/cjs/token.js";
 import { decodeResult, NO_VALUE } from "../dist/cjs/values.js";
@@ -206,32 +207,55 @@ test("a batch is read as the generated code wrote it", () => {
   assert.deepEqual([batch.kind(0), batch.header.wantsReceipt], [written.kinds[1], true]);
 });
 
-test("only quick handlers earn a prefetch, which is withdrawn when they end", () => {
-  const [credit, sent] = [new Credit(), []];
-  const stream = {
-    granted: 0,
-    announced: 0,
-    received: 0,
-    send: ({ value }) => sent.push(value),
-    get credit() {
-      return this.granted;
-    },
+test("a batch keeps its kinds when a later one replaces them, and has its own tenants", () => {
+  const table = [];
+  const read = (fields) =>
+    new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, { executionIds: [1n, 2n], ...fields })), table);
+  const first = read({ kinds: [{ handler: "a" }, { handler: "b", tenant: "t" }], kindIndexes: [0, 1] });
+  const second = read({ knownKinds: 1, kinds: [{ handler: "c" }], kindIndexes: [1, 0], tenants: ["é", ""] });
+  const jobs = [first.job(1), second.job(0), second.job(1)].map(({ handler, tenant }) => `${handler}/${tenant}`);
+  assert.deepEqual(jobs, ["b/t", "c/é", "a/"]);
+  assert.throws(() => read({ knownKinds: 3 }), /unknown kinds/);
+});
+
+test("the prefetch covers one exchange, and fades when no handler ends", (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  for (const { handlers = 1_000, slots = 4, ms, gapMs = 0, coverMs = 500, waitMs = 1_000, wanted } of [
+    { ms: 0, handlers: 5, wanted: 0 },
+    { ms: 0, wanted: 8_000 },
+    { ms: 200, wanted: 10 },
+    { ms: 200, coverMs: 2_000, wanted: 15 },
+    { ms: 200, waitMs: 100, wanted: 0 },
+    { ms: 1_000, wanted: 0 },
+    // These handlers compute, so only 150 of them begin within 0.75 s.
+    { ms: 5, gapMs: 5, slots: 100, wanted: 51 },
+  ]) {
+    const prefetch = new Prefetch();
+    prefetch.onBatch(waitMs);
+    for (let count = 0; count < handlers; count++) prefetch.onHandlerEnd(ms, gapMs, 0);
+    assert.equal(prefetch.estimate(slots, coverMs).wanted, wanted);
+    nowMs += 20_000;
+    assert.deepEqual(prefetch.estimate(slots, coverMs), { wanted: 0, tolerated: 0 });
+  }
+});
+
+test("only a quiet home leaves a slot to each other stream", () => {
+  const totals = (intervalMs, freeSlots) => {
+    const streams = [1, 2, 3].map(() => ({ intervalMs, usesExchanges: true, credit: { total: 0 } }));
+    const plan = planCredit(streams, streams[0], { freeSlots, wanted: 0, tolerated: 0 });
+    return streams.map((stream) => plan.get(stream).total);
   };
-  for (const durationMs of [0, 1, 500]) credit.onHandlerEnd(durationMs);
-  credit.send([stream], 4);
-  for (let tick = 0; tick < 20; tick++) credit.tick();
-  credit.send([stream], 4);
-  assert.deepEqual(sent, [
-    { total: 6n, withdraw: false },
-    { total: 4n, withdraw: true },
-  ]);
+  assert.deepEqual(totals(0, 16), [14, 1, 1]);
+  assert.deepEqual(totals(0, 2), [1, 1, 0]);
+  assert.deepEqual(totals(1, 16), [16, 0, 0]);
 });
 
 test("a short run timeout limits the wait of a lease that is not the next", (context) => {
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
   const batch = { executionIds: [1n, 2n], kinds: [{}, { runTimeoutMs: 800n }], kindIndexes: [0, 1] };
-  const leases = new Leases(1, new Credit(), () => {});
+  const leases = new Leases(1, new Prefetch(), () => {});
   leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, batch))));
   nowMs = 79;
   assert.equal(leases.isStalled, false);
@@ -250,8 +274,8 @@ test("a flood of failures is summarized, but a new kind is logged", () => {
 test("outcomes in shared memory are reported under ids of any size, and failures only while they fit", () => {
   const ids = [2n ** 32n - 1n, 2n ** 32n, 7n, 2n ** 64n - 1n, 8n, 9n];
   const [posted, sent] = [[], []];
-  const leases = new Leases(1, new Credit(), (message) => posted.push(message));
-  leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, { executionIds: ids }))));
+  const leases = new Leases(1, new Prefetch(), (message) => posted.push(message));
+  leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, { executionIds: ids, kinds: [{}] }))));
   const states = new LeaseStates(ids.length, posted[0].states);
   for (const [index, executionId] of ids.entries()) {
     states.change(index, State.WAITING, State.RUNNING);
@@ -261,7 +285,7 @@ test("outcomes in shared memory are reported under ids of any size, and failures
   const fits = ["é", "ü", "é".repeat(50)].map((error, at) => states.fail(2 + at, { ...failureOf(""), error }));
   assert.deepEqual(fits, [true, true, false]);
   leases.collect();
-  leases.ackBuffer.flush([{ usable: true, send: (encoded) => sent.push(fromBinary(WorkerMessageSchema, encoded)) }]);
+  leases.ackBuffer.addUnsent({ add: (encoded) => sent.push(fromBinary(WorkerMessageSchema, encoded)) });
   const [ack, fail] = sent.map(({ message }) => message.value);
   assert.deepEqual(ack.leases[0].executionIds, ids.slice(0, 2));
   assert.deepEqual(

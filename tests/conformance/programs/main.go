@@ -82,6 +82,11 @@ func worker() *raftsched.Worker {
 	handle(w, "describe", func(_ context.Context, e execution, _ struct{}) (string, error) {
 		return fmt.Sprint(e.IdempotencyKey(), " ", e.Attempt, e.Token), nil
 	})
+	handle(w, "tenant", func(_ context.Context, e execution, _ struct{}) (string, error) { return e.Tenant, nil })
+	handle(w, "sleep", func(_ context.Context, _ execution, ms int) (struct{}, error) {
+		time.Sleep(time.Duration(ms) * time.Millisecond)
+		return struct{}{}, nil
+	})
 	handle(w, "hold", func(ctx context.Context, e execution, path string) (any, error) {
 		check(e.Progress(3, 10, "holding"))
 		for {

@@ -161,6 +161,8 @@ function worker(): Worker {
   handle("zeros", json<number>(), (count) => new Uint8Array(count));
   handle("add", json<{ a: number; b: number }>(), ({ a, b }) => ({ sum: a + b }));
   handle("describe", bytes, (_, { idempotencyKey, attempt, token }) => `${idempotencyKey} ${attempt} ${token}`);
+  handle("tenant", bytes, (_, { job }) => job.tenant);
+  handle("sleep", json<number>(), (ms) => sleep(ms));
   handle("hold", text, async (path, execution) => {
     const { id, signal } = execution;
     execution.progress(3, { total: 10, message: "holding" });

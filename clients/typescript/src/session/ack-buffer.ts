@@ -4,25 +4,61 @@ import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
 import type { Lease } from "./leases.js";
 import { messageOf, type Report, sizeOf } from "./reports.js";
-import { RoundRobin, type Stream } from "./stream.js";
+import { type Stream, streamAfter } from "./stream.js";
 
 /** A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream. */
 const MESSAGE_BYTES = 32 << 10;
 export const MAX_PER_MESSAGE = 1_000;
-const MAX_UNCONFIRMED = 8;
+const MAX_UNCONFIRMED = 16;
+const MAX_UNCONFIRMED_BYTES = 8 * MESSAGE_BYTES;
 const CONFIRM_TIMEOUT_MS = 6_000;
 const RETRY_PAUSE_MS = 100;
+/** A paced stream waits at most this long for the Confirm of its previous exchange. After that, it counts as slow. */
+const CONFIRM_WAIT_MS = 1_000;
+/** An outcome should reach the cluster at least this long before its run timeout ends. */
+const DEADLINE_MARGIN_MS = 250;
 
 interface Sent {
   reports: Report[];
+  bytes: number;
   stream: Stream;
   sentMs: number;
 }
 
+class ReportQueue {
+  readonly reports: Report[] = [];
+  /** The size of the reports since the queue was last empty, and the earliest end of a run timeout among them. */
+  bytes = 0;
+  deadlineMs = Infinity;
+
+  push(report: Report): void {
+    const { batch, index, isInterim } = report;
+    const { runTimeoutMs } = batch.received.kind(index);
+    if (runTimeoutMs && !isInterim)
+      this.deadlineMs = Math.min(this.deadlineMs, batch.receivedMs + Number(runTimeoutMs));
+    this.bytes += sizeOf(report);
+    this.reports.push(report);
+  }
+
+  /** Removes the reports for one exchange: successes and progress for its Ack, and failures for its Fail. */
+  take(): Report[][] {
+    const most = Math.min(this.reports.length, MAX_PER_MESSAGE);
+    let count = 0;
+    for (let bytes = 0; count < most && bytes < MESSAGE_BYTES; count++) bytes += sizeOf(this.reports[count] as Report);
+    const taken = this.reports.splice(0, count);
+    if (!this.reports.length) [this.bytes, this.deadlineMs] = [0, Infinity];
+    return [taken.filter(({ failure }) => !failure), taken.filter(({ failure }) => failure)];
+  }
+}
+
 export class AckBuffer {
-  #unsent: Report[] = [];
+  /** The smoothed time from a report to its Confirm. */
+  confirmMs = 0;
+  /** `#unsent` goes through the home, and `#resends` through the stream after the one that has failed to confirm. */
+  #unsent = new ReportQueue();
+  #resends = new ReportQueue();
+  #failedOver?: Stream;
   readonly #unconfirmed = new Map<bigint, Sent>();
-  readonly #roundRobin = new RoundRobin();
   #sequence = 0n;
   #pausedUntilMs = 0;
   /** The reports that were sent more than once. */
@@ -30,13 +66,8 @@ export class AckBuffer {
 
   constructor(private readonly onOutcomeConfirmed: (lease: Lease) => void) {}
 
-  /** Whether so many reports wait to be sent that the worker should prefetch no more work. */
-  get isBackedUp(): boolean {
-    return this.#unsent.length > MAX_PER_MESSAGE;
-  }
-
   get empty(): boolean {
-    return !this.#unsent.length && !this.#unconfirmed.size;
+    return !this.#unsent.reports.length && !this.#resends.reports.length && !this.#unconfirmed.size;
   }
 
   add(report: Report): void {
@@ -44,24 +75,46 @@ export class AckBuffer {
   }
 
   clear(): void {
-    this.#unsent = [];
+    this.#unsent = new ReportQueue();
+    this.#resends = new ReportQueue();
     this.#unconfirmed.clear();
   }
 
-  /** Sends the new reports, and resends those whose stream has ended or whose confirmation has timed out. */
-  flush(streams: readonly Stream[]): void {
+  /** The number of reports that wait because the cluster is behind with its confirmations. */
+  backlog(home: Stream): number {
+    return this.#resends.reports.length + (this.#takesReports(home) ? 0 : this.#unsent.reports.length);
+  }
+
+  isSlow(stream: Stream): boolean {
+    return this.#sentOver(stream).some(({ sentMs }) => nowMs() - sentMs >= CONFIRM_WAIT_MS);
+  }
+
+  /** Returns the time from which outcomes, notes, Started and more credit may be sent on the stream (rule W45). */
+  routineAtMs(stream: Stream): number {
+    const last = this.#sentOver(stream).at(-1);
+    return Math.max(stream.intervalEndMs, last && stream.intervalMs ? last.sentMs + CONFIRM_WAIT_MS : 0);
+  }
+
+  /** Whether new reports should leave now. They do not wait if they fill a message, or would miss a run timeout. */
+  isDue(home: Stream): boolean {
+    const { reports, bytes, deadlineMs } = this.#unsent;
+    if (!reports.length || !this.#takesReports(home)) return false;
+    if (reports.length >= MAX_PER_MESSAGE || bytes >= MESSAGE_BYTES) return true;
+    const routineAtMs = this.routineAtMs(home);
+    return nowMs() >= routineAtMs || deadlineMs - 2 * this.confirmMs - DEADLINE_MARGIN_MS < routineAtMs;
+  }
+
+  addUnsent(home: Stream): void {
+    this.#addReports(home, this.#unsent);
+  }
+
+  /** Resends the reports whose stream has ended, or whose node has not confirmed them (rule W17). */
+  resend(streams: readonly Stream[], home: Stream): void {
     for (const [sequence, { stream, sentMs }] of this.#unconfirmed) {
       if (!streams.includes(stream) || nowMs() - sentMs > CONFIRM_TIMEOUT_MS) this.#requeue(sequence);
     }
-    while (this.#unsent.length && nowMs() >= this.#pausedUntilMs) {
-      const sent = [...this.#unconfirmed.values()];
-      const hasCapacity = (stream: Stream) => sent.filter((one) => one.stream === stream).length < MAX_UNCONFIRMED;
-      const stream = this.#roundRobin.next(streams.filter(hasCapacity));
-      if (!stream) return;
-      const reports = this.#take();
-      this.#unconfirmed.set(++this.#sequence, { reports, stream, sentMs: nowMs() });
-      stream.send(messageOf(this.#sequence, reports));
-    }
+    const stream = (this.#failedOver?.usable && streamAfter(streams, this.#failedOver)) || home;
+    if (this.#addReports(stream, this.#resends)) stream.sendParts();
   }
 
   /** Returns how many results the cluster has rejected. A repeated one does not count: its first copy may be stored. */
@@ -70,7 +123,10 @@ export class AckBuffer {
       this.#requeue(sequence);
       this.#pausedUntilMs = nowMs() + RETRY_PAUSE_MS;
     }
-    const reports = this.#unconfirmed.get(sequence)?.reports ?? [];
+    const sent = this.#unconfirmed.get(sequence);
+    if (!sent) return 0;
+    const { reports, sentMs } = sent;
+    this.confirmMs += (Math.min(nowMs() - sentMs, CONFIRM_WAIT_MS) - this.confirmMs) / 4;
     reports.forEach((report) => {
       if (!report.isInterim) this.onOutcomeConfirmed(report);
     });
@@ -82,27 +138,41 @@ export class AckBuffer {
   }
 
   #requeue(sequence: bigint): void {
-    const reports = this.#unconfirmed.get(sequence)?.reports ?? [];
-    for (const report of reports) this.#repeated.add(report);
-    this.#unsent = [...reports, ...this.#unsent];
+    const sent = this.#unconfirmed.get(sequence);
+    if (!sent) return;
+    for (const report of sent.reports) {
+      this.#repeated.add(report);
+      this.#resends.push(report);
+    }
+    this.#failedOver = sent.stream;
     this.#unconfirmed.delete(sequence);
   }
 
+  #sentOver(stream: Stream): Sent[] {
+    return [...this.#unconfirmed.values()].filter((sent) => sent.stream === stream);
+  }
+
+  #takesReports(stream: Stream): boolean {
+    const sent = this.#sentOver(stream);
+    const bytes = sent.reduce((sum, one) => sum + one.bytes, 0);
+    return sent.length < MAX_UNCONFIRMED && bytes < MAX_UNCONFIRMED_BYTES && nowMs() >= this.#pausedUntilMs;
+  }
+
   /**
-   * Removes the reports for one message from the buffer. A Fail message carries only failures, and an Ack message only
-   * successes and progress. The oldest report decides which kind is taken.
+   * Moves reports from the queue into the stream's exchange, and returns whether there were any. If they need several
+   * exchanges, it sends all but the last.
    */
-  #take(): Report[] {
-    const failures = Boolean(this.#unsent[0]?.failure);
-    const taken: Report[] = [];
-    let bytes = 0;
-    this.#unsent = this.#unsent.filter((report) => {
-      if (Boolean(report.failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE)
-        return true;
-      bytes += sizeOf(report);
-      taken.push(report);
-      return false;
-    });
-    return taken;
+  #addReports(stream: Stream, queue: ReportQueue): boolean {
+    let hasAdded = false;
+    while (queue.reports.length && this.#takesReports(stream)) {
+      if (hasAdded) stream.sendParts();
+      for (const reports of queue.take().filter(({ length }) => length)) {
+        const bytes = reports.reduce((sum, report) => sum + sizeOf(report), 0);
+        this.#unconfirmed.set(++this.#sequence, { reports, bytes, stream, sentMs: nowMs() });
+        stream.add(messageOf(this.#sequence, reports));
+      }
+      hasAdded = true;
+    }
+    return hasAdded;
   }
 }

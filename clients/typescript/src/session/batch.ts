@@ -24,30 +24,38 @@ export const keyOf = (id: bigint): IdKey => (id < 1n << 32n ? Number(id) : id);
 
 export class Batch {
   /** The fields that are not columns. */
-  readonly header: Pick<LeaseBatch, "token" | "wantsReceipt" | "upstreams" | "progress">;
+  readonly header: Pick<LeaseBatch, "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress">;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   /** The position of each id in `#bytes`. */
   readonly #executionIds: number[] = [];
   readonly #jobIds: number[] = [];
   readonly scheduledForMs: number[] = [];
   readonly attempts: number[] = [];
-  /** The start and the end of each kind in `#bytes`. A kind is decoded at its first use. */
-  readonly #kindBounds: number[] = [];
-  readonly #kinds: (JobKind | undefined)[];
+  /** The kinds that this batch adds to its stream's table. */
+  readonly #newKinds: JobKind[] = [];
+  /** The kind of each execution. */
+  readonly #kinds: JobKind[];
   readonly #kindIndexes: number[] = [];
-  /** The start and the end of each payload in `#bytes`. */
+  /** The start and the end of each payload, and of each tenant, in `#bytes`. */
   readonly #payloadBounds: number[] = [];
+  readonly #tenantBounds: number[] = [];
   readonly #bytes: Buffer;
   readonly #view: DataView;
   #position = 0;
-  #shortestRunTimeoutMs?: number;
 
-  constructor(readonly encoded: Uint8Array) {
+  /** `table` has the kinds of the previous batch on the same stream, and is updated for the next one (rule W47). */
+  constructor(
+    readonly encoded: Uint8Array,
+    table: JobKind[] = [],
+  ) {
     this.#bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length);
     this.#view = new DataView(encoded.buffer, encoded.byteOffset, encoded.length);
     const others = this.#readColumns();
-    this.#kinds = Array(this.#kindBounds.length / 2);
     this.header = fromBinary(LeaseBatchSchema, Buffer.concat(others));
+    if (this.header.knownKinds > table.length) throw new RangeError("the LeaseBatch refers to unknown kinds");
+    table.length = this.header.knownKinds;
+    for (const kind of this.#newKinds) table.push(kind);
+    this.#kinds = this.#executionIds.map((_, index) => table[this.#kindIndexes[index] ?? 0] as JobKind);
     this.upstreams = new Map(this.header.upstreams.map((one) => [one.executionId, one]));
   }
 
@@ -55,10 +63,12 @@ export class Batch {
     return this.#executionIds.length;
   }
 
-  /** Infinity if no execution has a run timeout. This is much cheaper than decoding every kind. */
-  get shortestRunTimeoutMs(): number {
-    this.#shortestRunTimeoutMs ??= this.#readShortestRunTimeoutMs();
-    return this.#shortestRunTimeoutMs;
+  /** Returns Infinity if no execution has a run timeout. */
+  shortestRunTimeoutMs(): number {
+    return this.#kinds.reduce(
+      (ms, { runTimeoutMs }) => (runTimeoutMs ? Math.min(ms, Number(runTimeoutMs)) : ms),
+      Infinity,
+    );
   }
 
   executionId(index: number): bigint {
@@ -76,9 +86,15 @@ export class Batch {
   }
 
   kind(index: number): JobKind {
-    const kind = this.#kindIndexes[index] ?? 0;
-    this.#kinds[kind] ??= this.#readKind(this.#kindBounds[2 * kind] ?? 0, this.#kindBounds[2 * kind + 1] ?? 0);
-    return this.#kinds[kind];
+    return this.#kinds[index] as JobKind;
+  }
+
+  /** Returns the execution's kind with its tenant. It is a copy, because later batches share the kind. */
+  job(index: number): JobKind {
+    const job = { ...this.kind(index) };
+    const bounds = this.#tenantBounds;
+    if (bounds.length) job.tenant = this.#bytes.toString("utf8", bounds[2 * index], bounds[2 * index + 1]);
+    return job;
   }
 
   /** Returns a view into the batch's buffer. */
@@ -105,7 +121,8 @@ export class Batch {
   /** Reads a field's values up to `end`, whether they are packed or not. Returns false if it is not a column. */
   #readColumn(field: string | undefined, end: number): boolean {
     if (field === "payloads") this.#payloadBounds.push(this.#position, end);
-    else if (field === "kinds") this.#kindBounds.push(this.#position, end);
+    else if (field === "tenants") this.#tenantBounds.push(this.#position, end);
+    else if (field === "kinds") this.#newKinds.push(this.#readKind(this.#position, end));
     else if (field === "executionIds") this.#readIds(this.#executionIds, end);
     else if (field === "jobIds") this.#readIds(this.#jobIds, end);
     else if (field === "scheduledForMs") this.#readNumbers(this.scheduledForMs, end);
@@ -121,23 +138,6 @@ export class Batch {
 
   #readNumbers(column: number[], end: number): void {
     while (this.#position < end) column.push(this.#varint());
-  }
-
-  #readShortestRunTimeoutMs(): number {
-    let shortestMs = Infinity;
-    for (let bound = 0; bound < this.#kindBounds.length; bound += 2) {
-      const end = this.#kindBounds[bound + 1] as number;
-      for (this.#position = this.#kindBounds[bound] as number; this.#position < end; ) {
-        const tag = this.#varint();
-        if (tag >>> 3 === KIND.runTimeoutMs.number) {
-          shortestMs = Math.min(shortestMs, this.#varint() || Infinity);
-          break;
-        }
-        const length = this.#length(tag & 7);
-        this.#position += length;
-      }
-    }
-    return shortestMs;
   }
 
   #readKind(start: number, end: number): JobKind {

@@ -1,65 +1,43 @@
-/** Flow control: decides how many executions the worker asks for, and on which streams. */
+/** Flow control: decides how many executions the worker asks for on each stream. */
 
+import { nowMs } from "./clock.js";
 import { TICK_MS } from "./shared.js";
 import type { Stream } from "./stream.js";
 
-/** A handler that ends within this time is *quick*: fetching its execution takes longer than running it. */
-const QUICK_MS = 10;
-const WINDOW_MS = 500;
-const MAX_PREFETCH = 8_000;
-/** From this prefetch on, credit is granted in a few large parts, because each grant costs the cluster a command. */
-const BULK_PREFETCH = 256;
+/** An amount of unused credit. Of its `total`, `slots` have a free slot each, and the rest is prefetch. */
+export interface Credit {
+  readonly total: number;
+  readonly slots: number;
+}
+
+/** `freeSlots` is negative while executions wait for a slot. `Prefetch.estimate` describes the other fields. */
+export interface Demand {
+  freeSlots: number;
+  wanted: number;
+  tolerated: number;
+}
 
 /**
- * The worker asks for one execution for each free slot, so that none waits here while another worker is idle. It also
- * prefetches one for each quick handler that has ended within the window.
+ * Returns the credit that each stream should have, with the home last. The home gets one execution for each free slot,
+ * plus the prefetch. While the home is quiet, each other stream gets one of the free slots, so that a lone job starts on
+ * the node that has created it (rule W46).
  */
-export class Credit {
-  /** The number of quick handlers in each earlier tick of the window, and in the current tick. */
-  readonly #earlier: number[] = Array(WINDOW_MS / TICK_MS).fill(0);
-  #current = 0;
-
-  get isBulk(): boolean {
-    return this.#prefetch >= BULK_PREFETCH;
+export function planCredit(usable: readonly Stream[], home: Stream, demand: Demand): Map<Stream, Credit> {
+  const { wanted, tolerated } = demand;
+  const plan = new Map<Stream, Credit>();
+  let free = demand.freeSlots;
+  let unassigned = usable.reduce((left, { credit }) => left - credit.total, free + tolerated);
+  for (const stream of usable) {
+    if (stream === home) continue;
+    const keeps = stream.credit.total === 1 && free + tolerated > 1;
+    let gets = stream.usesExchanges && !home.intervalMs && free > 1;
+    // A short job soon returns its slot, which saves withdrawing one from the home.
+    if (gets && !stream.credit.total && --unassigned < 0) gets = nowMs() >= stream.lastBatchMs + TICK_MS;
+    const total = Number(stream.usesExchanges && (keeps || gets));
+    plan.set(stream, { total, slots: total });
+    free -= total;
   }
-
-  get #prefetch(): number {
-    const recent = this.#earlier.reduce((sum, count) => sum + count, this.#current);
-    return Math.min(recent, MAX_PREFETCH);
-  }
-
-  onHandlerEnd(durationMs: number): void {
-    if (durationMs <= QUICK_MS) this.#current++;
-  }
-
-  tick(): void {
-    this.#earlier.shift();
-    this.#earlier.push(this.#current);
-    this.#current = 0;
-  }
-
-  stopPrefetching(): void {
-    this.#earlier.fill(0);
-    this.#current = 0;
-  }
-
-  /** Grants or withdraws credit. `freeSlots` is negative while executions wait for a slot. */
-  send(streams: readonly Stream[], freeSlots: number): void {
-    const prefetch = this.#prefetch;
-    let free = streams.reduce((left, stream) => left - stream.credit, freeSlots + prefetch);
-    if (free < 0 && !prefetch) {
-      for (const stream of streams) stream.granted = stream.received;
-      free = freeSlots;
-    }
-    const part = this.isBulk ? Math.floor(prefetch / Math.max(streams.length, 3)) : 1;
-    for (; free >= part && streams.length; free -= part) {
-      streams.reduce((least, stream) => (stream.credit < least.credit ? stream : least)).granted += part;
-    }
-    for (const stream of streams) {
-      if (stream.granted === stream.announced) continue;
-      const withdraw = stream.granted < stream.announced;
-      stream.send({ case: "credit", value: { total: BigInt(stream.granted), withdraw } });
-      stream.announced = stream.granted;
-    }
-  }
+  let { total } = home.credit;
+  if (total > free + tolerated || total < free + wanted) total = Math.max(0, free + wanted);
+  return plan.set(home, { total, slots: Math.min(total, Math.max(0, free)) });
 }

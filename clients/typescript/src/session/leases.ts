@@ -5,9 +5,10 @@ import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { type Batch, type IdKey, keyOf } from "./batch.js";
 import { nowMs } from "./clock.js";
-import type { Credit } from "./credit.js";
+import { allowedWaitMs, MAX_WAIT_MS, MIN_STALL_MS, MIN_WAIT_MS, type Prefetch } from "./prefetch.js";
+import { groupBy } from "./reports.js";
 import { LeaseStates, type Outcome, State, type ToHandlers } from "./shared.js";
-import type { Stream } from "./stream.js";
+import type { Outgoing, Stream } from "./stream.js";
 
 const PROGRESS_INTERVAL_MS = 1_000;
 /**
@@ -15,15 +16,8 @@ const PROGRESS_INTERVAL_MS = 1_000;
  * LeaseBatch can no longer arrive.
  */
 const DECLINED_FOR_MS = 300_000;
-/** Waiting leases are released for other workers if all slots are held and no handler ends for this long (rule W7). */
-const STALL_MS = 100;
-/**
- * A lease may wait for this share of its run timeout, within the two bounds (rule W36). The lower bound gives it the
- * time to reach a free slot, however short its run timeout is.
- */
-const RUN_TIMEOUT_SHARE = 0.1;
-const MIN_WAIT_MS = 50;
-const MAX_WAIT_MS = 1_000;
+/** Handlers that began within this time share one Started message, with one start time. */
+const STARTED_PRECISION_MS = 50;
 
 type Stop = Exclude<StopReason, "CANCELLED">;
 const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
@@ -54,6 +48,8 @@ interface HeldBatch {
   readonly states: LeaseStates;
   readonly receivedMs: number;
   readonly received: Batch;
+  /** The shortest time that any of its leases may wait for a slot. */
+  readonly waitMs: number;
   /** The number of its leases in `#byId`. Heartbeats list the token while this is above zero. */
   held: number;
   /**
@@ -68,6 +64,10 @@ export class Leases {
   readonly ackBuffer = new AckBuffer((lease) => this.#forget(lease));
   /** The leases whose handlers hold a slot, by serial number, including leases that have ended. */
   readonly running = new Map<number, Lease>();
+  /** The handlers that had run for `MAX_WAIT_MS` at the last check. Their slots get no prefetch. */
+  longRunning = 0;
+  /** The leases that were due for a Started message at the last check. */
+  #unannounced: Lease[] = [];
   /** From `#next` on: the leases that were WAITING when last seen, in the order in which their handlers begin. */
   #waiting: Lease[] = [];
   #next = 0;
@@ -83,7 +83,7 @@ export class Leases {
 
   constructor(
     private readonly concurrency: number,
-    private readonly credit: Credit,
+    private readonly prefetch: Prefetch,
     private readonly post: (message: ToHandlers) => void,
   ) {}
 
@@ -105,26 +105,36 @@ export class Leases {
     return !this.#hasAbandoned && !this.#byId.size;
   }
 
+  get hasUnannounced(): boolean {
+    return this.#unannounced.length > 0;
+  }
+
+  /** Whether all slots are held, and no handler has begun for unusually long (rule W7). */
+  get hasTurnedSlow(): boolean {
+    return this.running.size >= this.concurrency && nowMs() - this.#advancedMs >= this.prefetch.stallMs;
+  }
+
   /** Whether any lease has waited for too long. Call `collect` first. */
   get isStalled(): boolean {
     const now = nowMs();
-    const isFull = this.running.size >= this.concurrency && now - this.#advancedMs >= STALL_MS;
+    const { hasTurnedSlow } = this;
     for (const { batch, index } of this.#waiting) {
       const waitedMs = now - batch.receivedMs;
       // The leases behind this one have arrived no earlier.
       if (waitedMs < MIN_WAIT_MS) break;
-      if (waitedMs >= (isFull ? STALL_MS : MAX_WAIT_MS)) return true;
-      if (waitedMs < batch.received.shortestRunTimeoutMs * RUN_TIMEOUT_SHARE) continue;
-      const { runTimeoutMs } = batch.received.kind(index);
-      if (runTimeoutMs && waitedMs >= Number(runTimeoutMs) * RUN_TIMEOUT_SHARE) return true;
+      if (hasTurnedSlow && waitedMs >= MIN_STALL_MS) return true;
+      if (waitedMs < batch.waitMs) continue;
+      if (waitedMs >= allowedWaitMs(Number(batch.received.kind(index).runTimeoutMs))) return true;
     }
     return false;
   }
 
-  onBatch(received: Batch): void {
+  onBatch(received: Batch, connection: number): void {
     const { token } = received.header;
     const states = new LeaseStates(received.size);
-    const batch: HeldBatch = { token, states, receivedMs: nowMs(), received, held: 0, released: [] };
+    const waitMs = allowedWaitMs(received.shortestRunTimeoutMs());
+    this.prefetch.onBatch(waitMs);
+    const batch: HeldBatch = { token, states, receivedMs: nowMs(), received, waitMs, held: 0, released: [] };
     const firstSerial = this.#nextSerial;
     this.#batches.add(batch);
     for (let index = 0; index < received.size; index++) {
@@ -139,7 +149,7 @@ export class Leases {
         failure: undefined,
       });
     }
-    this.post({ kind: "batch", firstSerial, encoded: received.encoded, states: states.memory });
+    this.post({ kind: "batch", connection, firstSerial, encoded: received.encoded, states: states.memory });
   }
 
   /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
@@ -214,61 +224,64 @@ export class Leases {
   }
 
   /**
-   * Sends the pending Release messages, and repeats those whose stream has ended. Forgets the batches that hold no more
-   * executions.
+   * Returns the Release messages to send on the home: the new ones, and those whose stream has ended. Forgets the batches
+   * that hold no more executions.
    */
-  sendReleases(streams: readonly Stream[]): void {
-    const stream = streams.find(({ usable }) => usable);
+  takeReleases(streams: readonly Stream[], home: Stream): Outgoing[] {
+    const messages: Outgoing[] = [];
     for (const batch of this.#batches) {
       const { token, released } = batch;
       if (released.length && !streams.includes(batch.releasedOver as Stream)) {
-        if (!stream) continue;
         for (let start = 0; start < released.length; start += MAX_PER_MESSAGE) {
           const executionIds = released.slice(start, start + MAX_PER_MESSAGE);
-          stream.send({ case: "release", value: { leases: [{ token, executionIds }] } });
+          messages.push({ case: "release", value: { leases: [{ token, executionIds }] } });
         }
-        batch.releasedOver = stream;
+        batch.releasedOver = home;
       }
       if (!batch.held) this.#batches.delete(batch);
     }
+    return messages;
   }
 
   /**
-   * Enforces the run timeouts of running handlers, queues their progress reports, and sends Started for those that have
+   * Enforces the run timeouts of running handlers, queues their progress reports, and queues Started for those that have
    * run for `startedAfterMs`.
    */
   check(streams: readonly Stream[], startedAfterMs: number): void {
     const now = nowMs();
     for (const [key, sinceMs] of this.#declined) if (now - sinceMs > DECLINED_FOR_MS) this.#declined.delete(key);
-    const stream = streams.find(({ usable }) => usable);
-    // Handlers that started within the same 10 ms are reported in one message, with one start time.
-    const started = new Map<number, { token: bigint; executionIds: bigint[] }[]>();
+    this.#unannounced = [];
+    this.longRunning = 0;
     for (const lease of this.running.values()) {
       const { batch, progress } = lease;
       const kind = batch.received.kind(lease.index);
       if (kind.runTimeoutMs && now - batch.receivedMs >= kind.runTimeoutMs && this.#stop(lease, "RUN_TIMEOUT")) {
         this.#finish(lease, { failure: failureOf(new ExecutionStopped("RUN_TIMEOUT")) });
       }
+      const ranMs = Date.now() - startedMsOf(lease);
+      if (ranMs >= MAX_WAIT_MS) this.longRunning++;
       if (lease.ended) continue;
       if (progress !== lease.sentProgress && now >= (lease.progressDueMs ?? 0)) {
         lease.sentProgress = progress;
         lease.progressDueMs = now + PROGRESS_INTERVAL_MS;
         this.ackBuffer.add({ ...lease, isInterim: true });
       }
-      const exactMs = batch.states.startedMs[lease.index] as number;
-      if (!streams.includes(lease.startedOver as Stream) && Date.now() - exactMs >= startedAfterMs) {
-        lease.startedOver = stream;
-        const startedMs = exactMs - (exactMs % 10);
-        if (!started.has(startedMs)) started.set(startedMs, []);
-        started.get(startedMs)?.push({ token: batch.token, executionIds: [BigInt(lease.key)] });
-      }
+      if (!streams.includes(lease.startedOver as Stream) && ranMs >= startedAfterMs) this.#unannounced.push(lease);
     }
-    for (const [startedMs, all] of started) {
-      while (stream && all.length) {
-        stream.send({
-          case: "started",
-          value: { leases: all.splice(0, MAX_PER_MESSAGE), startedMs: BigInt(startedMs) },
-        });
+  }
+
+  /** Adds the Started messages for the handlers that are still running. */
+  addStarted(home: Stream): void {
+    const running = this.#unannounced.splice(0).filter(({ ended }) => !ended);
+    for (const lease of running) lease.startedOver = home;
+    for (const all of groupBy(running, (lease) => Math.floor(startedMsOf(lease) / STARTED_PRECISION_MS)).values()) {
+      while (all.length) {
+        const some = all.splice(0, MAX_PER_MESSAGE);
+        const leases = [...groupBy(some, ({ batch }) => batch)].map(([{ token }, group]) => ({
+          token,
+          executionIds: group.map(({ key }) => BigInt(key)),
+        }));
+        home.add({ case: "started", value: { leases, startedMs: BigInt(Math.max(...some.map(startedMsOf))) } });
       }
     }
   }
@@ -315,8 +328,11 @@ export class Leases {
   }
 
   #onHandlerEnd(lease: Lease, outcome?: Outcome): void {
-    const endedMs = lease.batch.states.endedMs[lease.index] as number;
-    this.credit.onHandlerEnd(endedMs - (lease.batch.states.startedMs[lease.index] as number));
+    const { index, batch } = lease;
+    const startedMs = startedMsOf(lease);
+    const durationMs = (batch.states.endedMs[index] as number) - startedMs;
+    const gapMs = index && startedMs - (batch.states.startedMs[index - 1] as number);
+    this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
     this.#finish(lease, outcome);
   }
 
@@ -363,4 +379,8 @@ export class Leases {
     batch.released.push(BigInt(key));
     batch.releasedOver = undefined;
   }
+}
+
+function startedMsOf({ batch, index }: Lease): number {
+  return batch.states.startedMs[index] as number;
 }

@@ -46,9 +46,15 @@ export function messageOf(sequence: bigint, reports: Report[]): Buffer {
 }
 
 function byBatch(reports: Report[]): Map<Lease["batch"], Report[]> {
-  const groups = new Map<Lease["batch"], Report[]>();
-  reports.forEach((report) => {
-    if (!report.isInterim) groups.get(report.batch)?.push(report) ?? groups.set(report.batch, [report]);
+  const outcomes = reports.filter(({ isInterim }) => !isInterim);
+  return groupBy(outcomes, ({ batch }) => batch);
+}
+
+/** Like `Map.groupBy`, which Node.js 20 lacks. */
+export function groupBy<Item, Key>(items: Item[], keyOf: (item: Item) => Key): Map<Key, Item[]> {
+  const groups = new Map<Key, Item[]>();
+  items.forEach((item) => {
+    groups.get(keyOf(item))?.push(item) ?? groups.set(keyOf(item), [item]);
   });
   return groups;
 }

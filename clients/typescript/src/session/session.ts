@@ -1,4 +1,4 @@
-/** Implements the worker's side of docs/worker-protocol.md: streams, heartbeats, credit and graceful shutdown. */
+/** Implements the worker's side of docs/worker-protocol.md: streams, exchanges and graceful shutdown. */
 
 import { once } from "node:events";
 import type { MessagePort } from "node:worker_threads";
@@ -8,9 +8,12 @@ import { Dialer } from "../config.js";
 import { RaftschedError } from "../errors.js";
 import type { Welcome } from "../gen/raftsched/v1/worker_pb.js";
 import { mask } from "../masking.js";
+import { MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { noticeSuspension, nowMs } from "./clock.js";
-import { Credit } from "./credit.js";
+import { type Demand, planCredit } from "./credit.js";
+import { Heartbeats } from "./heartbeats.js";
 import { Leases } from "./leases.js";
+import { Prefetch } from "./prefetch.js";
 import {
   type Liveness,
   type Settings,
@@ -19,7 +22,7 @@ import {
   type ToHandlers,
   type ToSession,
 } from "./shared.js";
-import { type Heartbeat, type Incoming, RoundRobin, Stream } from "./stream.js";
+import { type Incoming, Stream } from "./stream.js";
 import { Watchdog } from "./watchdog.js";
 
 /**
@@ -40,11 +43,11 @@ export class Session {
   readonly #liveness: Liveness;
   readonly #port: MessagePort;
   readonly #watchdog: Watchdog;
-  readonly #credit = new Credit();
+  readonly #prefetch = new Prefetch();
   readonly #leases: Leases;
   /** Aborts when no further stream may open. */
   readonly #closed = new AbortController();
-  /** The streams that have joined the session. `#open` also has those that are still waiting for their Welcome. */
+  /** The streams that have joined the session, sorted by node id. `#open` also has those that await their Welcome. */
   #streams: Stream[] = [];
   readonly #open = new Set<Stream>();
   /** Pending while a stream requests a new session, so that all streams join the same session. */
@@ -52,16 +55,19 @@ export class Session {
   #welcome?: Welcome;
   /** When the session expires unless it is renewed, by `nowMs`. Handlers must stop before then. */
   #validUntilMs = 0;
-  readonly #heartbeatStreams = new RoundRobin();
-  #lastHeartbeat: Heartbeat = { sequence: 0n, sentMs: 0 };
-  #renewed = 0n;
+  readonly #heartbeats: Heartbeats = new Heartbeats(() => ({
+    heldTokens: this.#leases.heldTokens,
+    draining: this.#drain.signal.aborted,
+  }));
   /** Aborts when the worker begins to stop. */
   readonly #drain = new AbortController();
   /** Set when stuck handlers end the worker. */
   #stuckError?: RaftschedError;
   /** The latest token that the handler thread was given to mask. */
   #token = "";
+  /** One timer flushes soon after a change, and the other at the home's next routine exchange. */
   #flushTimer?: NodeJS.Timeout;
+  #paceTimer?: NodeJS.Timeout;
 
   constructor(settings: Settings, liveness: Liveness, port: MessagePort) {
     this.#settings = settings;
@@ -69,14 +75,16 @@ export class Session {
     this.#port = port;
     this.#dialer = new Dialer(settings.config, (text) => this.#warn(text));
     this.#watchdog = new Watchdog(settings, liveness, (text) => this.#warn(text));
-    this.#leases = new Leases(settings.concurrency, this.#credit, (message) => this.#post(message));
+    this.#leases = new Leases(settings.concurrency, this.#prefetch, (message) => this.#post(message));
     port.on("message", (message) => this.#onHandlerMessage(message));
   }
 
   /** Serves until the worker has drained or failed, and then posts "closed". */
   async serve(): Promise<void> {
     const ticker = setInterval(() => this.#tick(), TICK_MS);
-    const connections = Promise.all(this.#dialer.addresses.map((address) => this.#stayConnected(address)));
+    const connections = Promise.all(
+      this.#dialer.addresses.map((address, index) => this.#stayConnected(address, index)),
+    );
     let error: RaftschedError | undefined;
     try {
       await Promise.all([connections, this.#drainWhenAsked()]);
@@ -134,7 +142,7 @@ export class Session {
     // A batch may have arrived since the last flush, and would count as unreported.
     this.#leases.releaseWaiting();
     const { allReported } = this.#leases;
-    this.#streams.find(({ usable }) => usable)?.send({ case: "goodbye", value: { allReported } });
+    this.#home?.add({ case: "goodbye", value: { allReported } });
     for (const stream of this.#streams) stream.closeSend();
     await until(SHUTDOWN_STEP_TIMEOUT_MS, () => !this.#streams.length);
     for (const stream of this.#open) stream.drop();
@@ -144,7 +152,7 @@ export class Session {
    * Keeps a stream to the node open until the worker stops. Throws if the node rejects a worker that has never had a
    * session. A worker that has had a session keeps retrying, because its token may be replaced.
    */
-  async #stayConnected(address: string): Promise<void> {
+  async #stayConnected(address: string, connection: number): Promise<void> {
     const closed = this.#closed.signal;
     let pauseMs = FIRST_PAUSE_MS;
     // The cause that was logged last.
@@ -155,12 +163,12 @@ export class Session {
         continue;
       }
       const beganMs = nowMs();
-      const { joined, error } = await this.#connect(address);
+      const { joined, error } = await this.#connect(address, connection);
       // The backoff is reset only after a stream that lasted, because a node that is shutting down accepts a stream and
       // then closes it immediately.
       if (joined && nowMs() - beganMs > LONGEST_PAUSE_MS) [pauseMs, reported] = [FIRST_PAUSE_MS, ""];
       if (error && !closed.aborted) {
-        if (!this.#lastHeartbeat.sequence && REFUSALS.includes(error.code)) throw error;
+        if (!this.#heartbeats.hasSentAny && REFUSALS.includes(error.code)) throw error;
         if (error.reason === "WRONG_CLUSTER" && !this.#streams.length && !this.#valid) {
           this.#lose("the nodes now belong to a different cluster");
         }
@@ -173,12 +181,12 @@ export class Session {
   }
 
   /** Opens one stream and serves it until it ends. */
-  async #connect(address: string): Promise<{ joined: boolean; error?: RaftschedError }> {
+  async #connect(address: string, connection: number): Promise<{ joined: boolean; error?: RaftschedError }> {
     const { session = 0n, clusterId = "" } = this.#welcome ?? {};
     let joined = false;
     let responded = () => {};
     const stream: Stream = new Stream(this.#dialer, address, (message) => {
-      if (joined) return this.#receive(stream, message);
+      if (joined) return this.#receive(stream, connection, message);
       responded();
       joined = this.#join(stream, session, message);
       if (!joined) stream.drop();
@@ -193,8 +201,9 @@ export class Session {
     });
     if (!session) this.#opening = response;
     const { name: worker, queues, handlers } = this.#settings;
-    const hello = { worker, queues, session, clusterId, handlers, sendsReceipts: true };
-    stream.send({ case: "hello", value: hello });
+    const hello = { worker, queues, session, clusterId, handlers, sendsReceipts: true, usesExchanges: true };
+    stream.add({ case: "hello", value: hello });
+    stream.sendParts();
     const error = await stream.ended;
     responded();
     this.#open.delete(stream);
@@ -212,25 +221,31 @@ export class Session {
     if (!session)
       this.#post({ kind: "log", level: "info", text: `the worker ${name} serves the queues: ${queues.join(", ")}` });
     this.#welcome = response.value;
+    stream.node = response.value.node;
+    stream.usesExchanges = response.value.usesExchanges;
     this.#streams.push(stream);
-    this.#sendHeartbeat(stream);
+    this.#streams.sort((one, other) => one.node - other.node);
+    this.#heartbeats.add(stream);
+    stream.sendParts();
     return true;
   }
 
-  #receive(stream: Stream, { case: kind, value }: Incoming): void {
+  #receive(stream: Stream, connection: number, { case: kind, value }: Incoming): void {
     // Messages on a stream of a lost session are ignored.
     if (!this.#streams.includes(stream)) return;
     if (kind === "batch") {
-      if (value.header.wantsReceipt) stream.send({ case: "receipt", value: { token: value.header.token } });
-      stream.received += value.size;
-      stream.granted = Math.max(stream.granted, stream.received);
-      stream.announced = Math.max(stream.announced, stream.received);
-      this.#leases.onBatch(value);
+      stream.useCredit(value.size);
+      this.#leases.onBatch(value, connection);
+      if (value.header.wantsReceipt) {
+        stream.add({ case: "receipt", value: { token: value.header.token } });
+        this.#flush();
+      }
     } else if (kind === "cancelExecution") {
       const begun = this.#leases.onCancel(value);
-      if (value.question) stream.send({ case: "cancelAnswer", value: { question: value.question, begun } });
+      if (value.question) stream.add({ case: "cancelAnswer", value: { question: value.question, begun } });
     } else if (kind === "confirm") {
       const rejected = this.#leases.ackBuffer.onConfirm(value);
+      if (value.retry && this.#welcome) this.#heartbeats.probe(stream, this.#streams, this.#welcome);
       if (rejected) this.#warn(`the results of ${rejected} finished executions are dropped: their leases had ended`);
     } else if (kind === "renewed") this.#onRenewed(stream, value.sequence);
     else if (kind === "drain") stream.closeSend();
@@ -253,72 +268,90 @@ export class Session {
 
   #changed(): void {
     this.#liveness.swapAwake(true);
-    // A worker that has prefetched much can wait for the next tick, and so send fewer messages.
-    if (!this.#credit.isBulk) this.#flushTimer ??= setTimeout(() => this.#flush(), FLUSH_MS);
+    this.#flushTimer ??= setTimeout(() => this.#flush(), FLUSH_MS);
+  }
+
+  /** The stream for reports and credit (rule W46), unless no stream is usable. */
+  get #home(): Stream | undefined {
+    const usable = this.#streams.filter((stream) => stream.usable);
+    return usable.length && this.#welcome ? usable[Number(this.#welcome.session % BigInt(usable.length))] : undefined;
   }
 
   #flush(): void {
     clearTimeout(this.#flushTimer);
+    clearTimeout(this.#paceTimer);
     this.#flushTimer = undefined;
-    // This comes first, so that a result that `collect` misses wakes this thread again.
-    this.#liveness.swapAwake(this.#credit.isBulk);
+    const [home, draining] = [this.#home, this.#drain.signal.aborted];
+    const waitMs = home && !draining ? this.#leases.ackBuffer.routineAtMs(home) - nowMs() : 0;
+    if (waitMs > 0 && waitMs < TICK_MS) this.#paceTimer = setTimeout(() => this.#flush(), Math.ceil(waitMs));
+    // This comes before `collect`, so that a result that it misses wakes this thread again, unless the result must wait.
+    this.#liveness.swapAwake(waitMs > 0);
     this.#leases.collect();
-    const takesWork = this.#valid && !this.#drain.signal.aborted && !this.#watchdog.loopIsBlocked;
-    const releases = this.#drain.signal.aborted || this.#leases.isStalled;
+    const releases = draining || this.#leases.isStalled;
     if (releases) this.#leases.releaseWaiting();
-    this.#leases.ackBuffer.flush(this.#streams);
-    if (releases || !takesWork || this.#leases.ackBuffer.isBackedUp) this.#credit.stopPrefetching();
-    // Credit is withdrawn before leases are released, or they would come back to this worker.
+    if (releases || this.#leases.hasTurnedSlow || this.#watchdog.loopIsBlocked) this.#prefetch.stop();
+    if (home && this.#welcome) this.#fillExchanges(home, this.#welcome);
+    for (const stream of this.#streams) stream.sendParts();
+  }
+
+  /** Adds everything that is ready to the exchange of each stream that is due for one (rule W45). */
+  #fillExchanges(home: Stream, welcome: Welcome): void {
+    const { ackBuffer } = this.#leases;
+    ackBuffer.resend(this.#streams, home);
     const usable = this.#streams.filter((stream) => stream.usable);
-    this.#credit.send(usable, takesWork ? this.#leases.freeSlots : 0);
-    this.#leases.sendReleases(this.#streams);
+    for (const [stream, credit] of planCredit(usable, home, this.#demand(home))) {
+      const isHome = stream === home;
+      const releases = isHome ? this.#leases.takeReleases(this.#streams, home) : [];
+      const raise = credit.total - stream.credit.total;
+      const isUrgent =
+        stream.hasParts || this.#drain.signal.aborted || releases.length || raise < 0 || raise >= MAX_PER_MESSAGE;
+      const hasRoutine = stream.changesCredit(credit) || (isHome && this.#leases.hasUnannounced);
+      const isDue = (hasRoutine && nowMs() >= ackBuffer.routineAtMs(stream)) || (isHome && ackBuffer.isDue(home));
+      if (!isUrgent && !isDue) continue;
+      this.#heartbeats.addEarly(stream, this.#streams, welcome);
+      if (isHome) {
+        this.#leases.addStarted(home);
+        ackBuffer.addUnsent(home);
+      }
+      // Credit is withdrawn before leases are released, or they would come back to this worker.
+      stream.addCredit(credit);
+      for (const release of releases) stream.add(release);
+    }
+  }
+
+  #demand(home: Stream): Demand {
+    if (!this.#valid || this.#drain.signal.aborted || this.#watchdog.loopIsBlocked)
+      return { freeSlots: 0, wanted: 0, tolerated: 0 };
+    const { ackBuffer, freeSlots, longRunning } = this.#leases;
+    const slots = Math.max(0, this.#settings.concurrency - longRunning);
+    const { wanted, tolerated } = this.#prefetch.estimate(slots, 1.25 * (home.intervalMs + 2 * ackBuffer.confirmMs));
+    // Outcomes must not pile up faster than the cluster confirms them.
+    return { freeSlots, wanted: Math.max(0, wanted - ackBuffer.backlog(home)), tolerated };
   }
 
   #tick(): void {
     this.#publishValidity();
     this.#leases.collect();
-    this.#credit.tick();
     this.#stuckError ??= this.#watchdog.tick([...this.#leases.running.values()]);
     if (this.#stuckError) this.#drain.abort();
     const token = this.#dialer.token();
     if (token !== this.#token) this.#post({ kind: "token", token });
     this.#token = token;
     if (!this.#welcome) return;
-    const { sessionTtlMs, heartbeatIntervalMs, startedAfterMs } = this.#welcome;
-    const now = nowMs();
     if (!this.#valid && this.#leases.drop())
       this.#warn("the session was not renewed in time, so the handlers were stopped");
     for (const stream of this.#streams) {
-      const [oldest] = stream.heartbeats;
-      const timeoutMs = oldest && oldest.sequence < this.#renewed ? heartbeatIntervalMs : sessionTtlMs * 0.6;
-      if (oldest && now - oldest.sentMs > timeoutMs) stream.drop();
+      if (this.#leases.ackBuffer.isSlow(stream)) this.#heartbeats.probe(stream, this.#streams, this.#welcome);
     }
-    const isUnconfirmed = this.#renewed < this.#lastHeartbeat.sequence;
-    if (now - this.#lastHeartbeat.sentMs >= heartbeatIntervalMs / (isUnconfirmed ? 2 : 1)) {
-      const stream = this.#heartbeatStreams.next(this.#streams);
-      if (stream) this.#sendHeartbeat(stream);
-    }
-    this.#leases.check(this.#streams, startedAfterMs);
+    this.#heartbeats.check(this.#streams, this.#welcome);
+    this.#leases.check(this.#streams, this.#welcome.startedAfterMs);
     this.#flush();
   }
 
-  #sendHeartbeat(stream: Stream): void {
-    const sequence = this.#lastHeartbeat.sequence + 1n;
-    this.#lastHeartbeat = { sequence, sentMs: nowMs() };
-    stream.heartbeats.push(this.#lastHeartbeat);
-    stream.send({
-      case: "heartbeat",
-      value: { sequence, heldTokens: this.#leases.heldTokens, draining: this.#drain.signal.aborted },
-    });
-  }
-
   #onRenewed(stream: Stream, sequence: bigint): void {
-    const heartbeat = stream.heartbeats.find((sent) => sent.sequence === sequence);
+    const heartbeat = this.#heartbeats.onRenewed(stream, sequence);
     if (!heartbeat || !this.#welcome) return;
     this.#validUntilMs = Math.max(this.#validUntilMs, heartbeat.sentMs + this.#welcome.sessionTtlMs);
-    if (sequence > this.#renewed) this.#renewed = sequence;
-    stream.heartbeats = stream.heartbeats.filter((sent) => sent.sequence > sequence);
-    stream.renewed = true;
     this.#publishValidity();
   }
 

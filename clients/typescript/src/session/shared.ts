@@ -31,11 +31,20 @@ export type Outcome = { result?: Encoded; failure?: FailureReport };
 
 /** Messages identify a lease by its serial number. Those of a batch are consecutive, from `firstSerial`. */
 export type ToHandlers =
-  | { kind: "batch"; firstSerial: number; encoded: Uint8Array; states: SharedArrayBuffer }
+  | BatchMessage
   | { kind: "stop"; serial: number; reason: StopReason }
   | { kind: "log"; level: "info" | "warn"; text: string }
   | { kind: "token"; token: string }
   | { kind: "closed"; error?: Pick<RaftschedError, "code" | "reason" | "message" | "field" | "metadata"> };
+
+export interface BatchMessage {
+  kind: "batch";
+  /** The index of the node's address. An address has one stream at a time, so the index identifies a table of kinds. */
+  connection: number;
+  firstSerial: number;
+  encoded: Uint8Array;
+  states: SharedArrayBuffer;
+}
 
 export type ToSession =
   | { kind: "progress"; serial: number; progress: ProgressReport }

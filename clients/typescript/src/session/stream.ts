@@ -7,16 +7,31 @@ import { pathOf } from "../channels.js";
 import type { Dialer } from "../config.js";
 import { fromRpc, RaftschedError } from "../errors.js";
 import {
+  type JobKind,
+  NodeExchangeSchema,
   type ServerMessage,
   ServerMessageSchema,
+  WorkerExchangeSchema,
   WorkerMessageSchema,
   WorkerService,
 } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "./batch.js";
+import { nowMs } from "./clock.js";
+import type { Credit } from "./credit.js";
+import { Writer } from "./writer.js";
+
+const MAX_PARTS = 1_000;
+const writer = new Writer();
 
 /** A WorkerMessage, which may already be encoded. */
 export type Outgoing = Buffer | MessageInitShape<typeof WorkerMessageSchema>["message"];
 export type Incoming = ServerMessage["message"] | { case: "batch"; value: Batch };
+
+/** The parts of a NodeExchange, or one bare message. */
+interface Received {
+  parts: Incoming[];
+  intervalMs?: number;
+}
 
 export interface Heartbeat {
   sequence: bigint;
@@ -26,18 +41,25 @@ export interface Heartbeat {
 export class Stream {
   /** Whether the node has renewed the session, which shows that it can reach a quorum. */
   renewed = false;
-  /**
-   * Credit, as running totals since the stream opened: the executions that the worker is willing to take (`granted`),
-   * the total that it last sent to the node (`announced`), and the executions that have arrived (`received`).
-   */
-  granted = 0;
-  announced = 0;
-  received = 0;
+  /** These two come from the Welcome. */
+  node = 0;
+  usesExchanges = false;
+  /** The node's latest exchange interval. It is multiplied by `#jitter`, and counts from `#lastExchangeMs`. */
+  intervalMs = 0;
+  #jitter = 1;
+  #lastExchangeMs = 0;
+  /** The messages of the next exchange. */
+  readonly #parts: Buffer[] = [];
+  /** What the node may still send. */
+  credit: Credit = { total: 0, slots: 0 };
+  /** The number of executions that have arrived, and when the last one did. */
+  #received = 0;
+  lastBatchMs = -Infinity;
   /** The heartbeats that the node has not confirmed yet. */
   heartbeats: Heartbeat[] = [];
   /** Resolves after the last message, with the error if there is one. */
   readonly ended: Promise<RaftschedError | undefined>;
-  readonly #call: ClientDuplexStream<Outgoing, Incoming>;
+  readonly #call: ClientDuplexStream<Buffer, Received>;
   #closing = false;
   #dropped = false;
 
@@ -45,9 +67,19 @@ export class Stream {
   constructor(dialer: Dialer, address: string, receive: (message: Incoming) => void) {
     const metadata = dialer.metadata();
     const channel = dialer.dial(address);
-    this.#call = channel.makeBidiStreamRequest(pathOf(WorkerService.method.connect), serialize, deserialize, metadata);
+    const kinds: JobKind[] = [];
+    this.#call = channel.makeBidiStreamRequest(
+      pathOf(WorkerService.method.connect),
+      (encoded: Buffer) => encoded,
+      (encoded) => deserialize(encoded, kinds),
+      metadata,
+    );
     // Error events are ignored, because the status event reports the same errors.
-    this.#call.on("data", receive).on("error", () => {});
+    this.#call.on("error", () => {});
+    this.#call.on("data", ({ parts, intervalMs }: Received) => {
+      this.intervalMs = intervalMs ?? this.intervalMs;
+      for (const part of parts) receive(part);
+    });
     this.ended = new Promise((resolve) => {
       this.#call.on("status", (result: StatusObject) => {
         this.#closing = true;
@@ -65,16 +97,54 @@ export class Stream {
     return this.renewed && !this.#closing;
   }
 
-  get credit(): number {
-    return this.granted - this.received;
+  get hasParts(): boolean {
+    return this.#parts.length > 0;
   }
 
-  send(message: Outgoing): void {
-    if (!this.#closing) this.#call.write(message);
+  /** When the exchange interval ends, by `nowMs`. */
+  get intervalEndMs(): number {
+    return this.#lastExchangeMs + this.intervalMs * this.#jitter;
+  }
+
+  /** Puts a message into the next exchange. */
+  add(message: Outgoing): void {
+    this.#parts.push(serialize(message));
+  }
+
+  /** Whether the node has to be told about this credit. */
+  changesCredit({ total, slots }: Credit): boolean {
+    return total !== this.credit.total || (this.usesExchanges && slots > this.credit.slots);
+  }
+
+  addCredit(credit: Credit): void {
+    if (!this.changesCredit(credit)) return;
+    const withdraw = credit.total < this.credit.total;
+    const prefetch = this.usesExchanges ? credit.total - credit.slots : 0;
+    this.add({ case: "credit", value: { total: BigInt(this.#received + credit.total), withdraw, prefetch } });
+    this.credit = credit;
+  }
+
+  /** Counts executions that have arrived. They exceed the credit if a withdrawal came too late. */
+  useCredit(count: number): void {
+    this.#received += count;
+    this.lastBatchMs = nowMs();
+    this.credit = { total: Math.max(0, this.credit.total - count), slots: Math.max(0, this.credit.slots - count) };
+  }
+
+  /** Sends the added messages as one exchange, or one by one to a node that has no exchanges (rule W44). */
+  sendParts(): void {
+    while (this.hasParts) {
+      const parts = this.#parts.splice(0, MAX_PARTS);
+      if (this.#closing) continue;
+      for (const message of this.usesExchanges ? [exchangeOf(parts)] : parts) this.#call.write(message);
+      this.#lastExchangeMs = nowMs();
+      this.#jitter = 0.9 + 0.2 * Math.random();
+    }
   }
 
   /** Half-closes the stream after the queued messages. The node's remaining responses still arrive. */
   closeSend(): void {
+    this.sendParts();
     if (!this.#closing) this.#call.end();
     this.#closing = true;
   }
@@ -85,14 +155,16 @@ export class Stream {
   }
 }
 
-/** Picks the usable streams in round-robin order. */
-export class RoundRobin {
-  #cursor = 0;
+/** Returns the next usable stream in round-robin order, which is `previous` itself if there is no other. */
+export function streamAfter(streams: readonly Stream[], previous?: Stream): Stream | undefined {
+  return [...streams.slice(streams.indexOf(previous as Stream) + 1), ...streams].find(({ usable }) => usable);
+}
 
-  next(streams: readonly Stream[]): Stream | undefined {
-    const usable = streams.filter((stream) => stream.usable);
-    return usable[this.#cursor++ % usable.length];
-  }
+function exchangeOf(parts: Buffer[]): Buffer {
+  writer.nested(WorkerMessageSchema.field.exchange, () => {
+    for (const part of parts) writer.bytes(WorkerExchangeSchema.field.messages, part);
+  });
+  return writer.finish();
 }
 
 function serialize(message: Outgoing): Buffer {
@@ -100,12 +172,25 @@ function serialize(message: Outgoing): Buffer {
   return Buffer.from(toBinary(WorkerMessageSchema, create(WorkerMessageSchema, { message })));
 }
 
-function deserialize(encoded: Buffer): Incoming {
+function deserialize(encoded: Uint8Array, kinds: JobKind[]): Received {
   for (const reader = new BinaryReader(encoded); reader.pos < reader.len; ) {
     const [number, type] = reader.tag();
     if (number === ServerMessageSchema.field.leaseBatch.number)
-      return { case: "batch", value: new Batch(reader.bytes()) };
+      return { parts: [{ case: "batch", value: new Batch(reader.bytes(), kinds) }] };
+    if (number === ServerMessageSchema.field.exchange.number) return deserializeExchange(reader.bytes(), kinds);
     reader.skip(type, number);
   }
-  return fromBinary(ServerMessageSchema, encoded).message;
+  return { parts: [fromBinary(ServerMessageSchema, encoded).message] };
+}
+
+function deserializeExchange(encoded: Uint8Array, kinds: JobKind[]): Received {
+  const { field } = NodeExchangeSchema;
+  const received: Received = { parts: [], intervalMs: 0 };
+  for (const reader = new BinaryReader(encoded); reader.pos < reader.len; ) {
+    const [number, type] = reader.tag();
+    if (number === field.messages.number) received.parts.push(...deserialize(reader.bytes(), kinds).parts);
+    else if (number === field.intervalMs.number) received.intervalMs = reader.uint32();
+    else reader.skip(type, number);
+  }
+  return received;
 }

@@ -3,8 +3,9 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Backend } from "../execution.js";
 import { ExecutionStopped, failureOf, Shutdown, type StopReason, unwrapShutdown } from "../failures.js";
+import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "../session/batch.js";
-import { LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
+import { type BatchMessage, LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
 import type { Encoded } from "../values.js";
 import { type Arrival, Attempt } from "./attempt.js";
 import type { Handlers } from "./handlers.js";
@@ -19,6 +20,8 @@ const wallMs = Date.now;
 export class Runner {
   isDraining = false;
   readonly #arrivals: Arrival[] = [];
+  /** The table of job kinds for each connection. */
+  readonly #kinds: JobKind[][] = [];
   readonly #running = new Map<number, Attempt>();
   /** Whether `#beginWaiting` is in progress. */
   #beginning = false;
@@ -36,8 +39,9 @@ export class Runner {
     private readonly post: (message: ToSession) => void,
   ) {}
 
-  onBatch(firstSerial: number, encoded: Uint8Array, memory: SharedArrayBuffer): void {
-    const batch = new Batch(encoded);
+  onBatch({ connection, firstSerial, encoded, states: memory }: BatchMessage): void {
+    this.#kinds[connection] ??= [];
+    const batch = new Batch(encoded, this.#kinds[connection]);
     if (batch.size) this.#arrivals.push({ batch, states: new LeaseStates(batch.size, memory), firstSerial, next: 0 });
     this.#resume();
   }

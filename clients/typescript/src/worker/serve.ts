@@ -35,7 +35,7 @@ export async function serve(settings: Settings, handlers: Handlers, stop: AbortS
     await new Promise<void>((resolve, reject) => {
       session.on("error", reject);
       session.on("message", (message: ToHandlers) => {
-        if (message.kind === "batch") runner.onBatch(message.firstSerial, message.encoded, message.states);
+        if (message.kind === "batch") runner.onBatch(message);
         else if (message.kind === "stop") runner.onStop(message.serial, message.reason);
         else if (message.kind === "log") handlers.log(message.level, message.text);
         else if (message.kind === "token") registerToken(message.token);
