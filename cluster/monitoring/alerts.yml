@@ -91,6 +91,15 @@ groups:
           summary: "The state of {{ $labels.instance }} is corrupt."
           description: "Stop the node and run `raftsched repair`; see docs/operating/corruption.md."
 
+      - alert: RaftschedNodeOverloaded
+        # An average, because a node near its limit is overloaded on and off. A burst of a few minutes is normal.
+        expr: avg_over_time(raftsched_overloaded[10m]) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot keep up with its workers."
+          description: "More workers will not help. Check the node's CPU and disk; see docs/operating/troubleshooting.md."
+
       - alert: RaftschedClockOff
         expr: abs(last_over_time(raftsched_clock_offset_seconds[10m])) > 1
         for: 2m

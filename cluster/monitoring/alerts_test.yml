@@ -126,6 +126,20 @@ tests:
       - {expr: *Diverged, eval_time: 1m, exp_samples: [{value: 1}]}
       - {expr: *Diverged, eval_time: 2m, exp_samples: []}
 
+  - name: RaftschedNodeOverloaded
+    interval: 1m
+    input_series:
+      - series: raftsched_overloaded{job="raftsched", instance="a"}
+        values: 0x9 1x9 0 1x9 0x10
+      - series: raftsched_overloaded{job="raftsched", instance="burst"}
+        values: 0x14 1x4 0x20
+    promql_expr_test:
+      - expr: &NodeOverloaded count(ALERTS{alertname="RaftschedNodeOverloaded", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+      - {expr: *NodeOverloaded, eval_time: 27m, exp_samples: [{value: 1}]}
+      - {expr: *NodeOverloaded, eval_time: 38m, exp_samples: []}
+
   - name: RaftschedClockOff
     interval: 1m
     input_series:

@@ -110,6 +110,16 @@ tests:
         eval_time: 41m
         exp_samples: [{value: 12}]
 
+  - name: RaftschedNodeOverloaded
+    interval: 1m
+    input_series:
+      - series: raftsched_overloaded{job="raftsched", instance="a"}
+        values: 1x30 stale _x6 1x5
+    promql_expr_test:
+      - expr: sum_over_time(count(ALERTS{alertname="RaftschedNodeOverloaded", alertstate="firing"})[11m30s:1m])
+        eval_time: 41m
+        exp_samples: [{value: 12}]
+
   - name: RaftschedClockOff
     interval: 1m
     input_series:

@@ -14,6 +14,7 @@ class ExplainReason(StrEnum):
     explain.proto describes the reasons. The less obvious ones are:
 
     * CLOCK_AHEAD: the replicated clock is ahead of the nodes' clocks, and stands still.
+    * NODE_OVERLOADED: a node cannot keep up with its workers, so more workers would not help.
     * LIMIT_FULL: the concurrency limit of a queue, tenant or handler is reached.
     * SUSPECTED: workers crashed while they had leased the execution, so it waits for a worker that runs little else.
     * IDLE: the queue has no ready or running executions.
@@ -30,6 +31,7 @@ class ExplainReason(StrEnum):
     NO_QUORUM = "NO_QUORUM"
     DISKS_FULL = "DISKS_FULL"
     CLOCK_AHEAD = "CLOCK_AHEAD"
+    NODE_OVERLOADED = "NODE_OVERLOADED"
     QUEUE_PAUSED = "QUEUE_PAUSED"
     NO_WORKER = "NO_WORKER"
     NO_HANDLER = "NO_HANDLER"

@@ -27,6 +27,7 @@ class HealthProblemKind(StrEnum):
     * FAILING: jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: executions have failed permanently.
     * ALERT: an alert rule has open alerts.
+    * NODE_OVERLOADED: a member cannot keep up with its workers, so more workers would not help.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -38,6 +39,7 @@ class HealthProblemKind(StrEnum):
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"
+    NODE_OVERLOADED = "NODE_OVERLOADED"
 
 
 @frozen(kw_only=True)

@@ -7,6 +7,7 @@ the snapshot.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from raftsched.internal.v1.report_pb2 import WorkerSlots
 from raftsched.model import levels
 from raftsched.v1.cluster_pb2 import NodePorts
 
@@ -131,3 +132,5 @@ class ClusterView:
     waits_for: tuple[int, ...] = ()
     # False while this node has yet to fetch a state that it lost or never had; see `Replica.has_cluster_state`.
     has_cluster_state: bool = True
+    # What the members know about their workers' slots. Empty unless a member is overloaded, or was so recently.
+    overload_slots: tuple[WorkerSlots, ...] = field(default=(), hash=False)

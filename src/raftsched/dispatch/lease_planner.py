@@ -13,7 +13,7 @@ from itertools import islice
 from operator import attrgetter
 
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model import levels
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.commands.lease import MAX_EXECUTIONS
@@ -57,6 +57,9 @@ class _Stream:
     prefetch: int = 0
     # The most unused credit that the stream has ever had, which estimates its worker's capacity.
     capacity: int = 0
+    # The most free slots that the worker has offered at once, and whether it has ever asked for more than its slots.
+    most_free: int = 0
+    has_prefetched: bool = False
     # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
     size_limit: int = LEASE_LIMIT
     bytes_limit: int = PAYLOAD_BYTES_LIMIT
@@ -120,6 +123,14 @@ class LeasePlanner:
     def stream_count(self) -> int:
         return len(self._streams)
 
+    def worker_slots(self) -> report_pb2.WorkerSlots:
+        """Returns what the streams' credit has shown about the size of their workers."""
+        streams = sorted(self._streams.values(), key=attrgetter("most_free"))
+        return report_pb2.WorkerSlots(
+            most_free={one.session: one.most_free for one in streams if one.most_free},
+            prefetching=[one.session for one in streams if one.has_prefetched],
+        )
+
     def open(
         self,
         stream_id: int,
@@ -144,6 +155,9 @@ class LeasePlanner:
         if stream := self._streams.get(stream_id):
             stream.credit_total = min(stream.credit_total, total) if withdraw else max(stream.credit_total, total)
             stream.prefetch = prefetch
+            stream.has_prefetched |= prefetch > 0
+            if not withdraw:
+                stream.most_free = max(stream.most_free, total - stream.granted - prefetch)
             grown = max(0, min(stream.credit_total - stream.granted, MAX_FREE_CREDIT) - stream.capacity)
             stream.capacity += grown
             self.capacity += grown

@@ -237,7 +237,7 @@ class Engine:
         waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_rewinder.step(now_s), self._alerts.step(now_s)]
         waits.append(self._readiness.step(now_s))
         self._timings.step(now_s, is_draining=self._draining)
-        self._notes.note_own_load(self.rounds.delay_ms(), is_overloaded=self.rounds.load.is_overloaded(now_s))
+        self._notes.note_own_load(self.rounds.delay_ms(), now_s, is_overloaded=self.rounds.load.is_overloaded(now_s))
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
@@ -397,7 +397,8 @@ class Engine:
 
     def _report_for(self, node_id: int) -> bytes:
         """Returns the serialized report to attach to the next message to a member, or b"" if none is due."""
-        if not self._reports.take_due(node_id, self.clock.monotonic()):
+        now_s = self.clock.monotonic()
+        if not self._reports.take_due(node_id, now_s):
             return b""
         credentials = self.credential_status()
         return report_pb2.NodeReport(
@@ -412,7 +413,8 @@ class Engine:
             ports=own_ports(self._config, credentials),
             secret_ids=credentials.secret_ids,
             worker_delay_ms=self.rounds.delay_ms(),
-            is_overloaded=self.rounds.load.is_overloaded(self.clock.monotonic()),
+            is_overloaded=self.rounds.load.is_overloaded(now_s),
+            worker_slots=self.rounds.planner.worker_slots() if self._notes.has_recent_overload(now_s) else None,
         ).SerializeToString()
 
     def _update_may_lead(self) -> None:
@@ -494,6 +496,7 @@ class Engine:
             peers=self._notes.views(
                 replica, own_ports(self._config, credentials), credentials.secret_ids, self.clock.monotonic()
             ),
+            overload_slots=self._notes.overload_slots(self.rounds.planner.worker_slots, self.clock.monotonic()),
             health=self.health,
             cluster_id=self._config.cluster_id,
             version=VERSION,

@@ -34,6 +34,10 @@ BEHIND_AFTER_S = 5.0
 # A member is shown as silent after this long without a report, which is three of the longest intervals between reports.
 SILENT_AFTER_S = 3 * BETWEEN_FOLLOWERS_EVERY_S
 
+# The demand for workers stays capped for this long after an overload. A node near its limit is overloaded on and off,
+# and an autoscaler that polled during one gap would multiply the pool.
+OVERLOAD_COOLDOWN_S = 30.0
+
 
 class ReportSchedule:
     """The monotonic time at which each member's next report is due. Only the core thread uses it."""
@@ -143,6 +147,7 @@ class _Note(NamedTuple):
     secret_ids: tuple[bytes, ...] = ()
     worker_delay_ms: int = 0
     is_overloaded: bool = False
+    worker_slots: report_pb2.WorkerSlots | None = None
 
 
 class PeerNotes:
@@ -156,6 +161,8 @@ class PeerNotes:
         self._notes = {node_id: _Note(float("inf"), http_url)}
         # Stands in for a member that has never reported. Its silence is measured from this node's start.
         self._never_reported = _Note(now_s)
+        # When this node last learned that a member, possibly itself, was overloaded.
+        self._overloaded_s = float("-inf")
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         ports = report.ports if report.HasField("ports") else None
@@ -167,11 +174,27 @@ class PeerNotes:
             tuple(report.secret_ids),
             report.worker_delay_ms,
             report.is_overloaded,
+            report.worker_slots,
         )
+        if report.is_overloaded:
+            self._overloaded_s = now_s
 
-    def note_own_load(self, worker_delay_ms: int, *, is_overloaded: bool) -> None:
+    def note_own_load(self, worker_delay_ms: int, now_s: float, *, is_overloaded: bool) -> None:
         own = self._notes[self._node_id]
         self._notes[self._node_id] = own._replace(worker_delay_ms=worker_delay_ms, is_overloaded=is_overloaded)
+        if is_overloaded:
+            self._overloaded_s = now_s
+
+    def has_recent_overload(self, now_s: float) -> bool:
+        return now_s - self._overloaded_s < OVERLOAD_COOLDOWN_S
+
+    def overload_slots(
+        self, own: Callable[[], report_pb2.WorkerSlots], now_s: float
+    ) -> tuple[report_pb2.WorkerSlots, ...]:
+        """Returns `ClusterView.overload_slots`. A silent member's report counts, since its workers keep their size."""
+        if not self.has_recent_overload(now_s):
+            return ()
+        return own(), *(note.worker_slots for note in self._notes.values() if note.worker_slots is not None)
 
     def longest_delay_ms(self, now_s: float) -> int:
         """Returns how far the slowest member that still reports is behind with its workers."""

@@ -30,6 +30,10 @@ class Vitals:
     clock_offset_ms: int | None
     certificates: tuple[CertificateExpiry, ...] = ()
     credential_problems: tuple[UnusableFile, ...] = ()
+    # The load from this node's workers; see dispatch/load.py.
+    is_overloaded: bool = False
+    worker_delay_ms: int = 0
+    exchange_interval_ms: int = 0
 
 
 def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
@@ -46,4 +50,7 @@ def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
         clock_offset_ms=None if behind_ms is None else -behind_ms,
         certificates=engine.credential_status().expiries,
         credential_problems=engine.credential_status().problems,
+        is_overloaded=engine.rounds.load.is_overloaded(engine.clock.monotonic()),
+        worker_delay_ms=engine.rounds.delay_ms(),
+        exchange_interval_ms=engine.rounds.load.interval_ms,
     )

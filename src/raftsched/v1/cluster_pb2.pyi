@@ -53,6 +53,7 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_NODE_OVERLOADED: _ClassVar[HealthProblemKind]
 
 class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -119,6 +120,7 @@ HEALTH_PROBLEM_KIND_NO_HANDLER: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
+HEALTH_PROBLEM_KIND_NODE_OVERLOADED: HealthProblemKind
 ALARM_KIND_UNSPECIFIED: AlarmKind
 ALARM_KIND_DEAD_LETTERS: AlarmKind
 ALARM_KIND_DISK: AlarmKind

@@ -57,6 +57,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_HANDLER': 'Executions wait for a handler that no worker of their queue has.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_FAILING': 'Jobs are being retried, or have a dead letter and no success since.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALERT': 'A rule has open alerts.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NODE_OVERLOADED': 'A member cannot keep up with its workers, so more workers would not help. It is still SERVING. Since 0.5.0.',
     'raftsched.v1.HealthProblem': 'The fields from `node` on are set where they apply. If the problem concerns many jobs, these fields describe the latest failure.',
     'raftsched.v1.HealthProblem.severe': 'False for a problem that may clear by itself, such as a retry.',
     'raftsched.v1.HealthProblem.summary': 'A sentence that describes the problem.',

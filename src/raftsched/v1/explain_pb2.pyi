@@ -14,6 +14,7 @@ class ExplainReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EXPLAIN_REASON_NO_QUORUM: _ClassVar[ExplainReason]
     EXPLAIN_REASON_DISKS_FULL: _ClassVar[ExplainReason]
     EXPLAIN_REASON_CLOCK_AHEAD: _ClassVar[ExplainReason]
+    EXPLAIN_REASON_NODE_OVERLOADED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_QUEUE_PAUSED: _ClassVar[ExplainReason]
     EXPLAIN_REASON_NO_WORKER: _ClassVar[ExplainReason]
     EXPLAIN_REASON_NO_HANDLER: _ClassVar[ExplainReason]
@@ -60,6 +61,7 @@ EXPLAIN_REASON_UNSPECIFIED: ExplainReason
 EXPLAIN_REASON_NO_QUORUM: ExplainReason
 EXPLAIN_REASON_DISKS_FULL: ExplainReason
 EXPLAIN_REASON_CLOCK_AHEAD: ExplainReason
+EXPLAIN_REASON_NODE_OVERLOADED: ExplainReason
 EXPLAIN_REASON_QUEUE_PAUSED: ExplainReason
 EXPLAIN_REASON_NO_WORKER: ExplainReason
 EXPLAIN_REASON_NO_HANDLER: ExplainReason

@@ -19,6 +19,7 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NO_QUORUM': 'The responding node cannot reach a majority.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_DISKS_FULL': 'The disks are nearly full, so calls that add work are refused.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_CLOCK_AHEAD': "The replicated clock is ahead of the nodes' clocks, and stands still.",
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_NODE_OVERLOADED': 'Ready or due work waits while a node cannot keep up with its workers, so more workers would not help. Since 0.5.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_QUEUE_PAUSED': 'The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its queue is paused.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NO_HANDLER': 'Workers serve the queue, but none has the handler.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WORKERS_DRAINING': 'All suitable workers are shutting down.',

@@ -1,8 +1,8 @@
 """ExplainService: the server side of `raftsched why`, which says why a job, execution or queue is not running.
 
 It looks up the subject of the request, and calls the module of this package that explains it. It then adds any
-cluster-wide cause: no quorum, full disks, or a replicated clock that is ahead of the nodes' clocks. Unlike other reads,
-it also works on a node without a quorum.
+cluster-wide cause: no quorum, an overloaded node, full disks, or a replicated clock that is ahead of the nodes' clocks.
+Unlike other reads, it also works on a node without a quorum.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from raftsched.api.explain.context import ExplainContext, make_explanation, reas
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.job_keys import explain_sends
 from raftsched.api.explain.jobs import explain_job, explain_unfinished
+from raftsched.api.explain.overload import add_overload
 from raftsched.api.explain.periods import day_period, explain_period, has_records, minute_period
 from raftsched.api.explain.queues import explain_queue
 from raftsched.api.jobs.names import requested_job
@@ -56,6 +57,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
             if known.has_quorum:
                 raise
             found = []
+        add_overload(found, known)
         reason = reason_of(found[0]) if found else ""
         if self._core.refusal_of_work() is not None:
             # Existing jobs still run when the disks are full. Full disks are therefore the main explanation only for an

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from raftsched.api.explain.overload import OVERLOAD_REMEDY, describe_overload, overloaded_nodes
 from raftsched.api.health.problems import problem
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
 from raftsched.v1 import cluster_pb2
@@ -26,7 +27,7 @@ _CHECK = "Check its process, its log and the network before another node fails."
 
 
 def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
-    """Yields the problems of this node, and then those of its peers.
+    """Yields the problems of this node, then those of its peers, and then one for all overloaded nodes.
 
     Peers are omitted if this node is diverged, stalled or not a member, since its view of them is then unreliable.
     """
@@ -36,6 +37,9 @@ def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
         for peer in known.peers:
             if peer.node_id != known.node_id and (found := _peer_problem(peer, known.node_id)):
                 yield found
+        if nodes := overloaded_nodes(known):
+            slowest = max(nodes, key=lambda node: node.worker_delay_ms).node_id
+            yield problem("NODE_OVERLOADED", describe_overload(nodes), OVERLOAD_REMEDY, node=slowest, severe=False)
 
 
 def _peer_problem(peer: PeerView, this_node: int) -> HealthProblem | None:

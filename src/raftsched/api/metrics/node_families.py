@@ -1,4 +1,4 @@
-"""Builds the Prometheus metrics of the node itself, for `scrape.py`: Raft, disk, clock, certificates and version."""
+"""Builds the Prometheus metrics of the node, for `scrape.py`: Raft, load, disk, clock, certificates and version."""
 
 from collections.abc import Iterator
 
@@ -36,6 +36,20 @@ def consensus(vitals: Vitals) -> Iterator[Metric]:
         {(str(peer),): took_s for peer, took_s in vitals.round_trips_s.items()},
     )
     yield gauge("diverged", "1 if the node's state is corrupt.", view.health == cluster_pb2.NODE_HEALTH_DIVERGED)
+
+
+def load(vitals: Vitals) -> Iterator[Metric]:
+    yield gauge("overloaded", "1 if the node is the bottleneck, so more workers would not help.", vitals.is_overloaded)
+    yield gauge(
+        "worker_delay_seconds",
+        "The longest time that a worker has recently waited for the node to confirm a report or to lease ready work.",
+        vitals.worker_delay_ms / 1000,
+    )
+    yield gauge(
+        "exchange_interval_seconds",
+        "The time that the node asks each worker to leave between its messages. It grows with the busy workers.",
+        vitals.exchange_interval_ms / 1000,
+    )
 
 
 def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:

@@ -99,6 +99,7 @@ class Scrape:
 
     def collect(self) -> Iterator[Metric]:
         yield from node_families.consensus(self.vitals)
+        yield from node_families.load(self.vitals)
         yield from node_families.disk(self.vitals, self.store)
         yield from node_families.setup(self.vitals)
         yield from self.calls.collect(self.read)

@@ -15,6 +15,7 @@ from raftsched.api.calls.validate import check_queue, check_text
 from raftsched.api.cluster.service import worker_messages
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import duration, timestamp
+from raftsched.api.queues.pool_slots import overload_cap
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -114,6 +115,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         for name in request.queues:
             check_queue(name, "queues")
         await self._gate.wait_readable(request.read, context)
+        slots = (await self._core.status()).overload_slots
         machine, now_ms = self._core.machine, self._now_ms()
         stats = [machine.queues.stats(name, now_ms) for name in set(request.queues)]
         unpaused = {queue.name for queue in stats if queue.pause is None}
@@ -122,9 +124,13 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         def read_view(view: View) -> queue_pb2.GetDemandResponse:
             waiting = chain(ready, unfired_lanes(view, unpaused, now_ms))
             leasable = count_leasable(waiting, machine.queues.limits, now_ms)
-            return queue_pb2.GetDemandResponse(
+            response = queue_pb2.GetDemandResponse(
                 demand=running + leasable, running=running, leasable=leasable, index=view.state().applied_index
             )
+            if slots:
+                response.overload_cap = overload_cap(view, machine, request.queues, slots)
+                response.demand = min(response.demand, response.overload_cap)
+            return response
 
         # Wait for a view that is as new as the in-memory counts above, which change before the store commits. With an
         # older view, a job that has just fired would count twice: as ready and as unfired.

@@ -43,7 +43,10 @@ class QueueCalls(ClientPart):
         return outlook_value(await self._call(lambda stubs: stubs.queues.GetQueueOutlook, request))
 
     async def demand(self, *queues: str, linearizable: bool = False) -> int:
-        """Returns how many handler slots the queues could keep busy now. Paused and throttled work does not count."""
+        """Returns how many handler slots the queues could keep busy now. Paused and throttled work does not count.
+
+        While a node is overloaded, the result is capped at the slots that the queues' workers already have.
+        """
         request = build(queue_pb2.GetDemandRequest, read=self._read(linearizable))
         extend(request, "queues", queues)
         return (await self._call(lambda stubs: stubs.queues.GetDemand, request)).demand

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded", "worker_slots")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class NodeReport(_message.Message):
     SECRET_IDS_FIELD_NUMBER: _ClassVar[int]
     WORKER_DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     IS_OVERLOADED_FIELD_NUMBER: _ClassVar[int]
+    WORKER_SLOTS_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -32,7 +33,23 @@ class NodeReport(_message.Message):
     secret_ids: _containers.RepeatedScalarFieldContainer[bytes]
     worker_delay_ms: int
     is_overloaded: bool
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ...) -> None: ...
+    worker_slots: WorkerSlots
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ..., worker_slots: _Optional[_Union[WorkerSlots, _Mapping]] = ...) -> None: ...
+
+class WorkerSlots(_message.Message):
+    __slots__ = ("most_free", "prefetching")
+    class MostFreeEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    MOST_FREE_FIELD_NUMBER: _ClassVar[int]
+    PREFETCHING_FIELD_NUMBER: _ClassVar[int]
+    most_free: _containers.ScalarMap[int, int]
+    prefetching: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, most_free: _Optional[_Mapping[int, int]] = ..., prefetching: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")
