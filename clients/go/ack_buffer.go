@@ -201,7 +201,7 @@ func (s *session) onConfirm(st *stream, confirm *pb.Confirm) {
 	now, message := uptime(), st.unconfirmed[i]
 	if confirm.Retry {
 		s.requeueReports(st, i)
-		s.pausedUntil = now + retryPause
+		s.pausedUntil, st.suspect = now+retryPause, true
 		s.probe(st, now)
 		return
 	}

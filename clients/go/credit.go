@@ -31,7 +31,7 @@ func (s *session) planCredit(home *stream, now time.Duration) {
 	}
 	for _, st := range s.streams {
 		st.planned = credit{}
-		if st == home || !st.usable() || !st.usesExchanges {
+		if st == home || !st.usable() || st.suspect || !st.usesExchanges {
 			continue
 		}
 		keeps := st.credit.total == 1 && free+tolerated > 1

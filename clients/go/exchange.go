@@ -25,6 +25,9 @@ func (s *session) home() *stream {
 	if len(usable) == 0 {
 		return nil
 	}
+	if slices.ContainsFunc(usable, func(st *stream) bool { return !st.suspect }) {
+		usable = slices.DeleteFunc(usable, func(st *stream) bool { return st.suspect })
+	}
 	return usable[s.id%uint64(len(usable))]
 }
 

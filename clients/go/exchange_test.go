@@ -64,3 +64,17 @@ func TestAnIgnoredBatchStillUpdatesTheKinds(t *testing.T) {
 	s.onBatch(st, batch)
 	equal(t, []string{s.byID[2].Handler, s.byID[3].Handler, s.byID[3].Tenant}, []string{"new", "known", "b"})
 }
+
+func TestANodeThatAsksForARetryIsNotTheHomeUntilItRenews(t *testing.T) {
+	s, first := connected(t, 1, 2)
+	s.onBatch(first, batchOf(&pb.JobKind{}, 1))
+	s.onReturn(s.take(false), encoded{}, nil)
+	s.step(uptime())
+	s.onConfirm(first, &pb.Confirm{Sequence: sent(first)[0].GetAck().Sequence, Retry: true})
+	s.step(uptime())
+	parts := sent(first)
+	equal(t, parts[1].GetCredit().Withdraw, true)
+	equal(t, s.home() == first, false)
+	s.onRenewed(first, parts[0].GetHeartbeat().Sequence)
+	equal(t, s.home() == first, true)
+}

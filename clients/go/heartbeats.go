@@ -104,5 +104,5 @@ func (s *session) onRenewed(st *stream, sequence uint64) {
 	if sequence > s.renewed {
 		s.renewed, s.renewalTime = sequence, uptime()-sent
 	}
-	st.heartbeats, st.renewed = st.heartbeats[i+1:], true
+	st.heartbeats, st.renewed, st.suspect = st.heartbeats[i+1:], true, false
 }

@@ -31,6 +31,8 @@ type stream struct {
 	// renewed means that the node has renewed the session, which shows that it can reach a quorum. closing means that
 	// nothing more may be sent.
 	renewed, closing bool
+	// suspect means that the node has asked for a retry since its last renewal, so it may have lost its quorum.
+	suspect bool
 	// parts holds the messages of the next exchange. hasReports means that an Ack or a Fail is among them.
 	parts      []*pb.WorkerMessage
 	hasReports bool

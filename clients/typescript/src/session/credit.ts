@@ -19,8 +19,8 @@ export interface Demand {
 
 /**
  * Returns the credit that each stream should have, with the home last. The home gets one execution for each free slot,
- * plus the prefetch. While the home is quiet, each other stream gets one of the free slots, so that a lone job starts on
- * the node that has created it (rule W46).
+ * plus the prefetch. While the home is quiet, each other stream gets one of the free slots, so that a lone job starts
+ * on the node that has created it (rule W46).
  */
 export function planCredit(usable: readonly Stream[], home: Stream, demand: Demand): Map<Stream, Credit> {
   const { wanted, tolerated } = demand;
@@ -29,11 +29,12 @@ export function planCredit(usable: readonly Stream[], home: Stream, demand: Dema
   let unassigned = usable.reduce((left, { credit }) => left - credit.total, free + tolerated);
   for (const stream of usable) {
     if (stream === home) continue;
-    const keeps = stream.credit.total === 1 && free + tolerated > 1;
-    let gets = stream.usesExchanges && !home.intervalMs && free > 1;
+    const isEligible = stream.usesExchanges && !stream.isSuspect;
+    const keeps = isEligible && stream.credit.total === 1 && free + tolerated > 1;
+    let gets = isEligible && !home.intervalMs && free > 1;
     // A short job soon returns its slot, which saves withdrawing one from the home.
     if (gets && !stream.credit.total && --unassigned < 0) gets = nowMs() >= stream.lastBatchMs + TICK_MS;
-    const total = Number(stream.usesExchanges && (keeps || gets));
+    const total = Number(keeps || gets);
     plan.set(stream, { total, slots: total });
     free -= total;
   }

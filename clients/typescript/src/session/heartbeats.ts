@@ -52,8 +52,8 @@ export class Heartbeats {
   }
 
   /**
-   * Adds a heartbeat to a slow stream, and a later one to another stream. If only the later one is renewed, `check` drops
-   * the slow stream.
+   * Adds a heartbeat to a slow stream, and a later one to another stream. If only the later one is renewed, `check`
+   * drops the slow stream.
    */
   probe(slow: Stream, streams: readonly Stream[], { heartbeatIntervalMs }: Welcome): void {
     const others = streams.filter((stream) => stream !== slow);
@@ -71,6 +71,7 @@ export class Heartbeats {
     if (sequence > this.#renewed) [this.#renewed, this.#renewalMs] = [sequence, nowMs() - heartbeat.sentMs];
     stream.heartbeats = stream.heartbeats.filter((sent) => sent.sequence > sequence);
     stream.renewed = true;
+    stream.isSuspect = false;
     return heartbeat;
   }
 }

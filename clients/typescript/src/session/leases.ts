@@ -224,8 +224,8 @@ export class Leases {
   }
 
   /**
-   * Returns the Release messages to send on the home: the new ones, and those whose stream has ended. Forgets the batches
-   * that hold no more executions.
+   * Returns the Release messages to send on the home: the new ones, and those whose stream has ended. Forgets the
+   * batches that hold no more executions.
    */
   takeReleases(streams: readonly Stream[], home: Stream): Outgoing[] {
     const messages: Outgoing[] = [];
@@ -244,8 +244,8 @@ export class Leases {
   }
 
   /**
-   * Enforces the run timeouts of running handlers, queues their progress reports, and queues Started for those that have
-   * run for `startedAfterMs`.
+   * Enforces the run timeouts of running handlers, queues their progress reports, and queues Started for those that
+   * have run for `startedAfterMs`.
    */
   check(streams: readonly Stream[], startedAfterMs: number): void {
     const now = nowMs();

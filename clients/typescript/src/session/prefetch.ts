@@ -66,8 +66,8 @@ export class Prefetch {
   }
 
   /**
-   * Returns as `wanted` the number of executions that the slots finish in `coverMs`, provided that all of them are likely
-   * to begin in time. The estimate fluctuates, so credit for up to `tolerated` is not withdrawn.
+   * Returns as `wanted` the number of executions that the slots finish in `coverMs`, provided that all of them are
+   * likely to begin in time. The estimate fluctuates, so credit for up to `tolerated` is not withdrawn.
    */
   estimate(slots: number, coverMs: number): { wanted: number; tolerated: number } {
     const now = nowMs();

@@ -245,6 +245,7 @@ export class Session {
       if (value.question) stream.add({ case: "cancelAnswer", value: { question: value.question, begun } });
     } else if (kind === "confirm") {
       const rejected = this.#leases.ackBuffer.onConfirm(value);
+      stream.isSuspect ||= value.retry;
       if (value.retry && this.#welcome) this.#heartbeats.probe(stream, this.#streams, this.#welcome);
       if (rejected) this.#warn(`the results of ${rejected} finished executions are dropped: their leases had ended`);
     } else if (kind === "renewed") this.#onRenewed(stream, value.sequence);
@@ -274,7 +275,10 @@ export class Session {
   /** The stream for reports and credit (rule W46), unless no stream is usable. */
   get #home(): Stream | undefined {
     const usable = this.#streams.filter((stream) => stream.usable);
-    return usable.length && this.#welcome ? usable[Number(this.#welcome.session % BigInt(usable.length))] : undefined;
+    if (!usable.length || !this.#welcome) return undefined;
+    const trusted = usable.filter(({ isSuspect }) => !isSuspect);
+    const candidates = trusted.length ? trusted : usable;
+    return candidates[Number(this.#welcome.session % BigInt(candidates.length))];
   }
 
   #flush(): void {
@@ -284,7 +288,7 @@ export class Session {
     const [home, draining] = [this.#home, this.#drain.signal.aborted];
     const waitMs = home && !draining ? this.#leases.ackBuffer.routineAtMs(home) - nowMs() : 0;
     if (waitMs > 0 && waitMs < TICK_MS) this.#paceTimer = setTimeout(() => this.#flush(), Math.ceil(waitMs));
-    // This comes before `collect`, so that a result that it misses wakes this thread again, unless the result must wait.
+    // This comes before `collect`, so that a result that it misses wakes this thread again, unless it has to wait.
     this.#liveness.swapAwake(waitMs > 0);
     this.#leases.collect();
     const releases = draining || this.#leases.isStalled;

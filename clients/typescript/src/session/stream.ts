@@ -41,6 +41,8 @@ export interface Heartbeat {
 export class Stream {
   /** Whether the node has renewed the session, which shows that it can reach a quorum. */
   renewed = false;
+  /** Whether the node has asked for a retry since its last renewal, so that it may have lost its quorum. */
+  isSuspect = false;
   /** These two come from the Welcome. */
   node = 0;
   usesExchanges = false;
