@@ -1,7 +1,7 @@
 """The single node behind LocalCluster: the real core and gRPC services on one event loop, with a frozen clock.
 
-The core is the part of a node that runs Raft and the state machine. It normally has its
-own thread. Here it runs on the event loop, and the node opens no port.
+The core is the part of a node that runs Raft and the state machine. It normally has its own thread. Here it runs on the
+event loop, and the node opens no port.
 """
 
 import asyncio

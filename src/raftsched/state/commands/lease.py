@@ -19,12 +19,12 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.granting import grant
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import failures, notes
-from raftsched.state.rules.executions.granting import grant
 from raftsched.state.rules.executions.lease_blocks import NewBlock
 from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.granting import grant
 from raftsched.state.commands.lease import Check, asked_queues, checks_for, measure, nothing, sources
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.results import Leased
 from raftsched.state.rules.executions import notes
-from raftsched.state.rules.executions.granting import grant
 from raftsched.state.rules.executions.lease_blocks import NewBlock
 from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.row_budget import Budget
@@ -49,7 +49,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     lease = id_columns.pack_ids((command.session, context.token, context.now_ms)) + _LEASED
     context.executions.earlier.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
     batch = groups.as_batch(taken)
-    block = NewBlock(command.session, context.token, slice(0, len(batch)))
+    block = NewBlock(command.session, context.token, slice(len(batch)))
     granted = grant(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))
     return granted[0] if granted else nothing(context, command.session)
 

@@ -38,7 +38,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewBlock
     else:
         each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
-    sizes = [block.part.stop - block.part.start for block in blocks]
+    sizes = [len(leased.ids[block.part]) for block in blocks]
     # Levels 1 to 3 lease one block at a time, and list its profiles in order of first appearance.
     earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
     if earlier:

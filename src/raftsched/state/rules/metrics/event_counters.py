@@ -127,7 +127,8 @@ def _finished(context: ApplyContext, source: Source, outcome: str, sorted_ms: li
     context.job_metrics.finished.of(labels, context.now_ms).add(len(sorted_ms))
     # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half the
     # time since 1970 or more is therefore not recorded.
-    if known_ms := sorted_ms[bisect_left(sorted_ms, 0) : bisect_left(sorted_ms, context.now_ms // 2)]:
+    start, stop = bisect_left(sorted_ms, 0), bisect_left(sorted_ms, context.now_ms // 2)
+    if known_ms := sorted_ms[start:stop]:
         context.job_metrics.durations.of(labels, context.now_ms).observe_sorted_ms(known_ms)
         context.job_metrics.timings.durations.observe(source.queue, context.now_ms, known_ms)
 
