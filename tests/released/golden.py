@@ -38,7 +38,7 @@ class Log:
     digests: list[tuple[int, str]] = field(default_factory=list)
     # The hash of all rows at the end, as `cluster verify` compares it.
     content: str = ""
-    # The tables that had rows at any of the digests' indexes.
+    # The tables that had rows at any of the digests' indexes, or at the end.
     tables: list[str] = field(default_factory=list)
 
     def line(self) -> str:
@@ -58,9 +58,10 @@ def replayed(log: Log) -> Log:
             machine.apply_entry(index, log.terms[index - 1] if log.terms else 1, entry)
             if index % DIGEST_EVERY == 0 or index == len(log.entries):
                 digests.append((index, machine.digest.hex()))
-                view = machine.view()
-                tables |= {name for name in TABLE_NAMES if view.entries(getattr(view.tables, name))}
+                tables |= _tables_with_rows(machine)
         machine.commit()
+        # Some tables, such as `ready_cursors`, are written only at a commit.
+        tables |= _tables_with_rows(machine)
         return replace(log, digests=digests, content=content_hash(machine.view())[0].hex(), tables=sorted(tables))
 
 
@@ -71,6 +72,11 @@ def difference(golden: Log) -> str:
         if digest != expected:
             return f"{golden.name}: another digest at entry {index}"
     return "" if now.content == golden.content else f"{golden.name}: other rows or counters at the end"
+
+
+def _tables_with_rows(machine: Machine) -> set[str]:
+    view = machine.view()
+    return {name for name in TABLE_NAMES if view.entries(getattr(view.tables, name))}
 
 
 @contextmanager

@@ -4,12 +4,21 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
+from tests.released.releases import RELEASES, Released
 from tests.waiting import until
 
 # The interpreter with the code of this checkout.
 NEW = sys.executable
+
+
+def each_release(*, by_default: tuple[Released, ...]) -> pytest.MarkDecorator:
+    """Parametrizes a test with every release. The releases that are not in `by_default` make soak tests."""
+    cases = [pytest.param(one, marks=() if one in by_default else pytest.mark.soak) for one in RELEASES]
+    return pytest.mark.parametrize("release", cases, ids=str)
 
 
 class MixedCluster(Cluster):

@@ -23,12 +23,17 @@ GOLDEN_TESTS = (
     "tests/unit/api/apply",
     "tests/unit/api/audit/test_audit.py",
     "tests/unit/api/bulk/test_bulk_service.py",
+    "tests/unit/api/children/test_service.py",
     "tests/unit/api/cluster/test_cluster_changes.py",
+    "tests/unit/api/jobs/test_job_keys.py",
     "tests/unit/api/jobs/test_job_names.py",
     "tests/unit/api/queues/test_queue_service.py",
     "tests/unit/api/workflows/test_workflow_lifecycle.py",
     "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_under_faults",
     "tests/sim/test_upgrades.py::test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults",
+    # Few simulations send a RelayCancel before their log is cut. These do.
+    "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_without_faults",
+    "tests/sim/test_trees.py::test_parents_spawn_and_wait_while_nodes_and_workers_crash",
 )
 
 

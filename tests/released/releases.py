@@ -102,4 +102,4 @@ def _numbers(version: str) -> tuple[int, ...]:
 
 # The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
-FIRST, SECOND, PREVIOUS = RELEASES[0], RELEASES[1], RELEASES[-1]
+FIRST, SECOND, THIRD, PREVIOUS = *RELEASES[:3], RELEASES[-1]

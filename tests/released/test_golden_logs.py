@@ -1,5 +1,7 @@
 """The current code computes the same digests as every earlier release, from the entries that the release applied."""
 
+import re
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 import pytest
@@ -8,22 +10,47 @@ from google.protobuf.message import DecodeError
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import table
 from raftsched.store.environment import TABLE_NAMES
-from tests.released.golden import difference
-from tests.released.releases import FIRST, RELEASES, Released
+from tests.released.golden import Log, difference
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 
-LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress"}
+LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets"}
+
+
+def default_logs(release: Released) -> Iterator[Log]:
+    """Yields every log of the previous release, whose level shares the most code with the open level.
+
+    Of an older release, yields the logs of simulations and of fuzzing. Of each other test function, yields the first
+    log, and those that use a further table.
+    """
+    seen = set()
+    for log in release.golden_logs():
+        function = re.split(r"[\[ ]", log.name)[0]
+        used = {(function, name) for name in log.tables}
+        if release == PREVIOUS or used - seen or re.search("^tests/sim/|no_command_stops", function):
+            yield log
+        seen |= used
+
+
+def require_same_digests(logs: Iterable[Log]) -> None:
+    differences = list(filter(None, map(difference, logs)))
+    assert not differences, "a change is not behind its level:\n" + "\n".join(differences[:20])
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_golden_logs_give_their_digests(release: Released) -> None:
-    differences = list(filter(None, map(difference, release.golden_logs())))
-    assert not differences, "a change is not behind its level:\n" + "\n".join(differences[:20])
+    require_same_digests(default_logs(release))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("release", RELEASES[:-1], ids=str)
+def test_every_log_of_an_older_release_gives_its_digests(release: Released) -> None:
+    require_same_digests(release.golden_logs())
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_golden_logs_hold_every_command_and_table_of_their_level(release: Released) -> None:
     commands, tables, seeds = set(), set(), 0
-    for log in release.golden_logs():
+    for log in default_logs(release):
         tables.update(log.tables)
         seeds += log.name.startswith("tests/sim/")
         for entry in log.entries:
@@ -45,4 +72,4 @@ def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch:
         "pause_job",
         lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
     )
-    assert any(difference(log) for log in release.golden_logs() if "test_pause" in log.name)
+    assert any(difference(log) for log in default_logs(release) if "test_pause" in log.name)

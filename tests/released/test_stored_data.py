@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, JobState, Worker
+from raftsched.client import Client, InvalidField, JobState, Role, Worker
 from raftsched.model import levels
 from tests.cluster.commands import command
 from tests.released import stored
-from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import RELEASES, Released
+from tests.released.mixed import NEW, MixedCluster, each_release
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 from tests.waiting import DEADLINE_S, eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", RELEASES, ids=str)]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(autouse=True)
@@ -27,6 +27,7 @@ def _keep_history(cluster: MixedCluster) -> None:
 
 # Breakable links route peer traffic to this test's ports, whatever addresses the recorded membership has.
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
+@pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_data_directories_of_killed_nodes_open_without_loss(
     release: Released, cluster: MixedCluster, tmp_path: Path
 ) -> None:
@@ -37,6 +38,8 @@ def test_data_directories_of_killed_nodes_open_without_loss(
     require_intact(release.document("facts"), cluster)
 
 
+# A backup has the same rows as its release's data directories.
+@each_release(by_default=(FIRST, PREVIOUS))
 def test_a_backup_is_restored_without_loss(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
     backup = tmp_path / "cluster.backup"
     backup.write_bytes(release.unpacked("cluster.backup"))
@@ -63,6 +66,7 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app = Worker(addresses, queues=["unserved", "default"])
         app.handler("ok")(stored.ok)
         app.handler("traced")(stored.traced)
+        app.handler("parent")(stored.parent)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
 
@@ -72,8 +76,24 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         await eventually(has_succeeded, "the stored workflow has succeeded", every_s=0.05)
         if traced := facts["ids"]["jobs"].get("traced"):
             assert stored.TRACE_ID in json.loads(await client.wait_result(traced))["traceparent"]
+        if "level 4" in facts["ids"]:
+            await _resume_level_4(client, facts["ids"]["jobs"], facts["ids"]["level 4"])
         app.stop()
         await serving
+
+
+async def _resume_level_4(client: Client, jobs: dict[str, int], facts: dict) -> None:
+    """Checks the stored rows that only a later change reveals: signals, steps, job keys and revoked tokens."""
+    await client.signal(jobs["waits for its key"], "paid", "next")
+    await client.signal(jobs["waits for a signal"], "paid", "late")
+    for title, paid in (("waits for children", "early"), ("waits for a signal", "late")):
+        result = await client.wait_value(jobs[title])
+        assert result.pop("began") < facts["filled at"], "the remembered step ran again"
+        assert result == {"children": ["a", "b"], "paid": paid}
+    assert (await client.wait_value(jobs["waits for its key"]))["paid"] == "next"
+    assert (await client.create("ok", key="post-7", run_at=stored.FAR)).id == jobs["merged"]
+    with pytest.raises(InvalidField, match="has been revoked or replaced"):
+        await client.create_token("again", Role.VIEWER, token=facts["replaced token"])
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

@@ -1,4 +1,4 @@
-"""A task's request that the previous release sent can be repeated, and that release can send today's outbox rows."""
+"""A task's request that an earlier release sent can be repeated, and that release can send today's outbox rows."""
 
 import json
 import sys
@@ -8,7 +8,7 @@ import pytest
 from raftsched.client import Worker
 from raftsched.outbox.table import new_rows
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import output_of
+from tests.released.releases import PREVIOUS, THIRD, output_of
 
 pytestmark = pytest.mark.cluster
 
@@ -35,9 +35,11 @@ print(json.dumps([one.job_id for one in sent] + [len([*app.client.list(lineariza
 """
 
 
+# Release 0.3.0 is the last that does not sort sets, so its requests differ most from today's.
+@pytest.mark.parametrize("release", [THIRD, pytest.param(PREVIOUS, marks=pytest.mark.soak)], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 @pytest.mark.parametrize("nodes", ["old", pytest.param("new", marks=pytest.mark.soak)])
-def test_a_repeat_finds_the_job_that_the_previous_release_sent(cluster: MixedCluster, old: str, nodes: str) -> None:
+def test_a_repeat_finds_the_job_that_an_earlier_release_sent(cluster: MixedCluster, old: str, nodes: str) -> None:
     cluster.install(1, old if nodes == "old" else NEW)
     cluster.start()
     outputs = []

@@ -20,8 +20,8 @@ from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
 from tests.released.load import Load
-from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
+from tests.released.mixed import NEW, MixedCluster, each_release
+from tests.released.releases import FIRST, PREVIOUS, THIRD, Released
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
@@ -30,15 +30,22 @@ BEFORE = PREVIOUS.level
 PIN_LEVEL = "--upgrade-hold"
 
 
-@pytest.mark.parametrize("leader_goes", ["first", "last"])
-def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: str, leader_goes: str) -> None:
+# The upgrade from 0.3.0 skips a release, and runs the migrations of level 4 under load.
+@pytest.mark.parametrize(
+    ("release", "leader_goes"),
+    [(PREVIOUS, "first"), (PREVIOUS, "last"), pytest.param(THIRD, "last", marks=pytest.mark.soak)],
+    ids=str,
+)
+def test_nodes_are_upgraded_one_by_one_under_load(
+    cluster: MixedCluster, release: Released, old: str, leader_goes: str
+) -> None:
     cluster.start_all(old)
-    cluster.wait_level(BEFORE)
+    cluster.wait_level(release.level)
     load = Load(cluster, old, per_second=2_000)
     leader = cluster.leader()
     order = sorted(cluster.nodes, key=lambda number: (number == leader) == (leader_goes == "last"))
     for number in order:
-        assert cluster.levels() == {BEFORE}
+        assert cluster.levels() == {release.level}
         cluster.replace(number, NEW)
         load.wait_progress()
         if number == order[0]:
@@ -53,7 +60,7 @@ def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: st
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
-@pytest.mark.parametrize("release", [pytest.param(FIRST, marks=pytest.mark.soak), PREVIOUS], ids=str)
+@each_release(by_default=(PREVIOUS,))
 def test_either_release_leads_the_other_under_load(cluster: MixedCluster, release: Released, old: str) -> None:
     """With two nodes, every vote and every commit needs both releases."""
     cluster.install(1, old)
@@ -113,7 +120,7 @@ def test_an_empty_node_installs_a_snapshot_from_the_other_release(
     assert cluster.levels() == {BEFORE}
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@each_release(by_default=(FIRST, PREVIOUS))
 def test_the_old_release_is_kept_out_once_the_level_has_risen(
     cluster: MixedCluster, release: Released, old: str
 ) -> None:
@@ -127,7 +134,7 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(
     refusal = refusal_to_start(cluster, 3)
     assert expected in refusal
     reassurance = "this is no damage" if release == FIRST else "the folder is not damaged"  # released name
-    assert reassurance in refusal
+    assert ("the directory is not corrupt" if release.has("0.4.0") else reassurance) in refusal
 
     cluster.empty_data_dir(3)
     node.start()

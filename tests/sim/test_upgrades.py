@@ -9,7 +9,7 @@ from raftsched.node.upgrade import Upgrade
 from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
-from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, SECOND, THIRD, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
@@ -17,11 +17,10 @@ from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation
 
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
-RELEASE_OF_LEVEL_2 = next(release for release in RELEASES if release.level == levels.LEVEL_2)
 
 
-# Only an upgrade from 0.2.0 or earlier runs the migration from level 2 to level 3.
-@pytest.mark.parametrize(("seed", "origin"), [(101, PREVIOUS), (102, RELEASE_OF_LEVEL_2)], ids=str)
+# The upgrades from 0.2.0 and 0.3.0 run the migrations of levels 3 and 4, each on the data of the level before it.
+@pytest.mark.parametrize(("seed", "origin"), [(102, SECOND), (101, THIRD), (104, PREVIOUS)], ids=str)
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
     seed: int, origin: Released, monkeypatch: pytest.MonkeyPatch
 ) -> None:
