@@ -37,6 +37,9 @@ from raftsched.store import keys
 from tests.unit.api.support import LocalCore
 
 ADDRESS = "in-process:1"
+WORKERS = 3
+# The grace in every Tick. It applies to workers only, so the model expects all other deadlines on time.
+GRACE_MS = 60_000
 # A queue with this many ready executions is full, and further due jobs stay unfired.
 READY_ENOUGH = 4
 # Scaled-down backlog thresholds in their production proportions, so that a few jobs behave like thousands.
@@ -78,11 +81,11 @@ class Node(LocalCore):
         services = _public_services(gate, self.wall_ms, AlertSettings())
         self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
 
-    def open(self) -> int:
-        """Takes all shards, and returns the session of the only worker."""
+    def open(self) -> list[int]:
+        """Takes all shards, and returns the sessions of the workers."""
         self.apply(command_pb2.Command(assign_shards=command_pb2.AssignShards(owners=[1] * keys.SHARDS)))
         opened = command_pb2.OpenSession(worker="worker", queues=["default"], ttl_ms=DAY_MS)
-        return self.apply_as(SessionOpened, command_pb2.Command(open_session=opened)).session
+        return [self.apply_as(SessionOpened, command_pb2.Command(open_session=opened)).session for _ in range(WORKERS)]
 
     def wall_ms(self) -> int:
         return self.now_ms
@@ -114,7 +117,7 @@ class Node(LocalCore):
         raise AssertionError("the background loops never become idle")
 
     def _tick(self) -> bool:
-        deadline_ms = self.machine.next_deadline_ms()
+        deadline_ms = self.machine.next_deadline_ms(GRACE_MS)
         if deadline_ms is None or deadline_ms > self.now_ms:
             return False
         self._apply_tick()
@@ -122,7 +125,7 @@ class Node(LocalCore):
 
     def _apply_tick(self) -> None:
         """Expires the deadlines of one instant in one entry, before any downstream is notified."""
-        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000)))
+        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000, grace_ms=GRACE_MS)))
 
     def _step_bulk(self) -> bool:
         index = self.machine.applied_index

@@ -7,9 +7,11 @@ operation that finds nothing to act on leaves the step's text empty.
 from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 from functools import partial
+from itertools import groupby, zip_longest
 
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import LeasedMany
 from raftsched.store import id_columns
 from tests.reference import comparison, key_calls, rules, tree_calls
 from tests.reference.deployments import Key, Resource
@@ -395,15 +397,24 @@ def work(world: World, step: Step) -> None:
 
 
 def _lease(world: World, step: Step, limit: int) -> list[Execution]:
-    leased = world.node.lease(world.session, limit=limit)
+    """Deals up to `limit` executions out to the workers, and starts them."""
+    many = command_pb2.LeaseMany(queues=["default"])
+    for at, session in enumerate(world.sessions):
+        many.shares.add(session=session, limit=len(range(at, limit, len(world.sessions))))
+    leases = world.node.apply_as(LeasedMany, command_pb2.Command(lease_many=many)).leases.values()
     by_id = {one.id: one for one in world.model.executions()}
-    taken = [by_id[number] for number in leased.executions]
+    turns = zip_longest(*(leased.executions for leased in leases))
+    taken = [by_id[number] for turn in turns for number in turn if number]
     if taken:
-        step.text = f"lease {[*leased.executions]} of jobs {[*leased.jobs]}"
-        world.node.started(leased)
-        world.tokens |= dict.fromkeys(leased.executions, leased.token)
+        step.text = f"lease {[one.id for one in taken]} of jobs {[one.job.id for one in taken]}"
         key_calls.check_leased(world, taken)
-        rules.check_input(world, leased, taken)
+        command = command_pb2.Command()
+        for leased in leases:
+            ids = id_columns.pack_ids(leased.executions)
+            command.started.blocks.add(token=leased.token, executions=ids, started_ms=world.node.now_ms)
+            world.tokens |= dict.fromkeys(leased.executions, leased.token)
+            rules.check_input(world, leased, [by_id[number] for number in leased.executions])
+        world.node.apply(command)
         if "limits" not in world.features:
             rules.check_round_robin(world, taken)
         for one in taken:
@@ -442,19 +453,21 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
     if executions[0].must_suspend and outcome != "failure":
         outcome = "wait"
     executions = sorted(executions, key=lambda one: one.id)
-    ids, token = [one.id for one in executions], world.tokens[executions[0].id]
+    ids = [one.id for one in executions]
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
     if step.rng.random() < 0.6:
         _report_progress(world, step, executions)
     command = command_pb2.Command()
-    if outcome == "success":
-        times = id_columns.pack_ids([now_ms] * len(ids))
+    for token, adjacent in groupby(ids if outcome == "success" else (), world.tokens.get):
+        own = list(adjacent)
+        times = id_columns.pack_ids([now_ms] * len(own))
         block = command.ack.blocks.add(
-            token=token, executions=id_columns.pack_ids(ids), started_ms=times, ended_ms=times
+            token=token, executions=id_columns.pack_ids(own), started_ms=times, ended_ms=times
         )
-        block.results.extend(b"result of %d" % number for number in ids)
-        block.result_encodings = bytes(number % 3 for number in ids)
+        block.results.extend(b"result of %d" % number for number in own)
+        block.result_encodings = bytes(number % 3 for number in own)
     for number in ids if outcome != "success" else ():
+        token = world.tokens[number]
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
         if outcome in ("release", "wait"):
             failure.snooze, failure.retry_after_ms = True, 1

@@ -73,7 +73,7 @@ class World:
 
     def __init__(self, wire: Wire, features: frozenset[str]) -> None:
         self.wire, self.node, self.features = wire, wire.node, features
-        self.session = self.node.open()
+        self.sessions = self.node.open()
         self.model = JobKeys(self.node.now_ms)
         self.clients: dict[str, SyncClient] = {namespace: wire.client(namespace) for namespace in NAMESPACES}
         self.client = self.clients["default"]

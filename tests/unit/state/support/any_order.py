@@ -7,8 +7,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
-from raftsched.state.results import CancelNeedsWorker, JobCancelled, Leased, Rejected
+from raftsched.state.results import Acknowledged, CancelNeedsWorker, JobCancelled, Leased, Rejected
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_START_DEADLINE
@@ -58,6 +59,12 @@ JOB_SETTINGS = st.fixed_dictionaries(
         "max_runs": st.sampled_from([0, 0, 0, 4]),
         "start_deadline_ms": st.sampled_from([0, 0, 10_000]),
     }
+)
+SHARES = st.builds(
+    command_pb2.LeaseShare,
+    limit=st.integers(0, 12),
+    prefetch=st.sampled_from([0, 3, 20]),
+    bytes_limit=st.sampled_from([0, 1, 100]),
 )
 
 
@@ -128,6 +135,39 @@ class AnyOrder(RuleBasedStateMachine):
         if leased.executions:
             self.blocks = [*self.blocks[-5:], leased]
 
+    @precondition(lambda self: self.node.machine.level >= levels.LEVEL_5)
+    @rule(data=st.data(), shares=st.lists(SHARES, min_size=2, max_size=5), bytes_limit=st.sampled_from([0, 200]))
+    def lease_many(self, data: st.DataObject, shares: list[command_pb2.LeaseShare], bytes_limit: int) -> None:
+        """Fires and leases. A session may have several shares, and may have ended."""
+        self.open()
+        self.node.fire(20)
+        sessions = sorted({*self.node.machine.sessions, *(block.session for block in self.blocks)})
+        for share in shares:
+            share.session = data.draw(st.sampled_from(sessions))
+        for at, leased in self.node.lease_many(shares, *QUEUES, payload_bytes_limit=bytes_limit).items():
+            share, stored = shares[at], [*map(self.node.execution, leased.executions)]
+            assert {(row.status, row.session, row.token) for row in stored} == {(LEASED, share.session, leased.token)}
+            assert len(stored) <= share.limit
+            assert len(stored) == 1 or not 0 < share.bytes_limit < sum(map(len, leased.payloads))
+            assert all(block.token < leased.token for block in self.blocks)
+            self.blocks = [*self.blocks[-5:], leased]
+
+    @precondition(lambda self: self.blocks and self.node.machine.level >= levels.LEVEL_5)
+    @rule(data=st.data())
+    def start_many(self, data: st.DataObject) -> None:
+        """Starts parts of several blocks, each at its own time."""
+        stored, now_ms = dict(self.node.table("executions")), self.node.now_ms
+        command, expected_ms = command_pb2.Started(started_ms=now_ms), {}
+        for block in data.draw(st.permutations(self.blocks)):
+            part, time_ms = block.executions[:3], data.draw(st.sampled_from([0, now_ms - 1, now_ms - 400]))
+            command.blocks.add(token=block.token, executions=id_columns.pack_ids(part), started_ms=time_ms)
+            for execution in (one for one in part if keys.pack_id(one) in stored):
+                row = self.node.execution(execution)
+                if (row.status, row.token) == (LEASED, block.token):
+                    expected_ms[execution] = max(row.leased_ms, time_ms or now_ms)
+        self.node.want(Acknowledged, command)
+        assert {execution: self.node.execution(execution).started_ms for execution in expected_ms} == expected_ms
+
     @precondition(lambda self: self.blocks)
     @rule(data=st.data(), what=st.sampled_from(["ack", "ack", "ack", "start", "fail", "give up", "release"]))
     def report(self, data: st.DataObject, what: str) -> None:
@@ -164,9 +204,13 @@ class AnyOrder(RuleBasedStateMachine):
     def fire(self, limit: int, first: int) -> None:
         self.node.fire(limit, range(first, keys.SHARDS))
 
-    @rule(limit=st.sampled_from([1, 200]))
-    def tick(self, limit: int) -> None:
-        self.node.tick(limit)
+    @rule(limit=st.sampled_from([1, 200]), grace_ms=st.sampled_from([0, 0, 2_000, 60_000]))
+    def tick(self, limit: int, grace_ms: int) -> None:
+        machine = self.node.machine
+        until_ms = self.node.now_ms - (grace_ms if machine.level >= levels.LEVEL_5 else 0)
+        alive = {session for session, row in machine.sessions.items() if row.expiry_ms > until_ms}
+        self.node.do(command_pb2.Tick(limit=limit, grace_ms=grace_ms))
+        assert alive <= machine.sessions.keys()
 
     @rule()
     def extend(self) -> None:

@@ -17,6 +17,7 @@ from raftsched.state.results import (
     Effects,
     JobsCreated,
     Leased,
+    LeasedMany,
     Reclaimed,
     Rejected,
     Result,
@@ -226,6 +227,14 @@ class Node:
             session=session, queues=queues or (QUEUE,), limit=limit, payload_bytes_limit=payload_bytes_limit
         )
         return self.want(Leased, command)
+
+    def lease_many(
+        self, shares: Sequence[command_pb2.LeaseShare], *queues: str, payload_bytes_limit: int = 0
+    ) -> Mapping[int, Leased]:
+        command = command_pb2.LeaseMany(
+            queues=queues or (QUEUE,), shares=shares, payload_bytes_limit=payload_bytes_limit
+        )
+        return self.want(LeasedMany, command).leases
 
     def run(self, session: int, count: int = 1, **settings: Any) -> Leased:
         """Creates due one-off jobs, fires them, and leases them to the session."""
