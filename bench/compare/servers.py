@@ -152,7 +152,7 @@ class Redis:
 
     settings: Mapping[str, str] = REDIS_SETTINGS
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *options: str) -> None:
         programs: Programs = redis()
         directory.mkdir(exist_ok=True)
         (self.port,) = free_ports(1)
@@ -165,6 +165,7 @@ class Redis:
             "127.0.0.1",
             "--dir",
             str(directory),
+            *options,
         ]
         for name, value in REDIS_SETTINGS.items():
             command += [f"--{name}", value]

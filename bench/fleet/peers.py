@@ -60,7 +60,8 @@ class Peer:
     def _serving(self, data: Path, nodes: int, *, is_filling: bool = False) -> Iterator[tuple[list[str], list[int]]]:
         """Runs the servers, and yields their addresses and process ids."""
         if self.name == "asynq":
-            with closing(Redis(data)) as redis:
+            # Redis would otherwise compact the log that it has just replayed, during the measurement.
+            with closing(Redis(data, "--auto-aof-rewrite-percentage", "0")) as redis:
                 yield [f"127.0.0.1:{redis.port}"], [redis.pid]
         else:
             with closing(Nats(data, nodes, flushes=not is_filling)) as nats:

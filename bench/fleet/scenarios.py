@@ -82,7 +82,8 @@ class Run:
         self._system, self._point, self._store = system, point, system.prepare(point)
         self._clock = Clock(directory / "clock")
         self._environment = self._clock.environment if point.scenario == "midnight" else {}
-        machine = Machine(environment=self._environment, python=system.nodes.python)
+        # A variable for the interpreter makes the nodes start as in production, and not as forks (see `can_fork`).
+        machine = Machine(environment={**self._environment, "PYTHONUNBUFFERED": "1"}, python=system.nodes.python)
         self._cluster = Cluster(
             directory,
             nodes=point.nodes,
@@ -186,7 +187,9 @@ class Run:
 
     def _unfinished(self) -> int:
         status = until(self._status, "a node responds")
-        return self._point.backlog - min(self._meter.sample(), completed(status) - status.dead_letters)
+        # While firing is behind, the status can show more ready executions than it has counted.
+        succeeded = max(0, completed(status) - status.dead_letters)
+        return self._point.backlog - min(self._meter.sample(), succeeded)
 
     def _is_drained(self, ran: int) -> bool:
         return ran >= self._point.backlog and self._unfinished() <= 0
