@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// The leases are checked at most once in checkInterval. While handlers run, they are checked at least once in
-	// longestCheckInterval, and otherwise only when one of their deadlines is reached.
+	// The leases are checked at most once in checkInterval, and while there are any, at least once in
+	// longestCheckInterval.
 	checkInterval        = 50 * time.Millisecond
 	longestCheckInterval = 500 * time.Millisecond
 	// Handlers are stopped this long before the session expires, and the cluster leases their executions again.
@@ -182,7 +182,8 @@ func (s *session) valid(now time.Duration) bool { return now < s.validUntil-expi
 func (s *session) step(now time.Duration) {
 	s.wakeAt = never
 	s.stats.age(now)
-	if now >= s.checkedAt+checkInterval {
+	// An early check lets the next exchange take progress and Started along.
+	if now >= min(s.checkAt, max(s.reportAt, s.checkedAt+checkInterval)) {
 		s.check(now)
 	}
 	s.checkBy(s.checkAt)
@@ -210,8 +211,8 @@ func (s *session) check(now time.Duration) {
 // exchange anyway, so a paced worker looks for them less often.
 func (s *session) keepChecking(now time.Duration) {
 	pause := checkInterval
-	if home := s.home(); home != nil && !s.draining {
-		pause = min(max(pause, home.interval), longestCheckInterval)
+	if home := s.home(); home != nil && home.interval > 0 && !s.draining {
+		pause = min(max(pause, 2*(home.interval+s.confirmTime)), longestCheckInterval)
 	}
 	s.checkBy(min(now+pause, s.validUntil-expiryMargin))
 }
