@@ -113,7 +113,7 @@ export class Stream {
     this.#parts.push(serialize(message));
   }
 
-  /** Whether the node has to be told about this credit. */
+  /** Whether the node has to be notified of this credit. */
   changesCredit({ total, slots }: Credit): boolean {
     return total !== this.credit.total || (this.usesExchanges && slots > this.credit.slots);
   }
