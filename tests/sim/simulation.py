@@ -84,6 +84,10 @@ class Settings:
     bad_workers: int = 1
     # The range of durations of one round of a node's core. Slower rounds process larger batches.
     round_us: tuple[int, int] = ROUND_US
+    # The factor on the costs of commands; see cpu.py.
+    cpu_slowdown: int = 1
+    # The chance that a starting worker sends bare messages instead of exchanges, like a worker before 0.5.0.
+    bare_fraction: float = 0.3
     # The number of nodes that each worker connects to; 0 means all.
     worker_reach: int = 0
     retention: RetentionSettings = field(default_factory=RetentionSettings)
@@ -196,7 +200,7 @@ class Simulation:
         self.timeline = Timeline(settings.wall_start_ms)
         self.witness = Witness(self.timeline)
         self.witness.archive.settings = settings.retention
-        self.ledger = Ledger(archive=self.witness.archive, history=self.witness.history)
+        self.ledger = Ledger(archive=self.witness.archive, history=self.witness.history, leases=self.witness.leases)
         self.network = Network(self.timeline, self._rng("network"))
         node_settings = {
             "log_keep_entries": settings.log_keep_entries,
@@ -215,6 +219,7 @@ class Simulation:
                 rng=self._rng(f"node {number}"),
                 settings=node_settings,
                 round_us=settings.round_us,
+                cpu_slowdown=settings.cpu_slowdown,
                 find=lambda number: self.nodes[number - 1],
             )
             for number in range(1, settings.nodes + 1)
@@ -237,6 +242,7 @@ class Simulation:
                 timeline=self.timeline,
                 network=self.network,
                 rng=self._rng(f"worker {at}"),
+                bare_fraction=settings.bare_fraction,
                 ledger=self.ledger,
                 cluster_ms=lambda: self.witness.cluster_ms,
             )
@@ -309,7 +315,7 @@ class Simulation:
             self._corrections.plan(self._rng("corrections"), self.settings.fault_s)
         for part in (*self.nodes, *self.workers, *self.clients):
             part.start()
-        self._until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
+        self.until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
         self.faults.start()
         if self.settings.read_pause_s:
             self._readers.start(self.settings.read_pause_s)
@@ -369,7 +375,7 @@ class Simulation:
         leading = [node for node in self.nodes if node.is_responsive and node.leads]
         return max(leading, key=lambda node: node.replica.term, default=None)
 
-    def _until(self, within_us: int, done: "object", what: str) -> None:
+    def until(self, within_us: int, done: "object", what: str) -> None:
         assert callable(done)
         end_us = self.timeline.now_us + within_us
         while self.timeline.now_us < end_us:
@@ -424,14 +430,14 @@ class Simulation:
         if self._upgrades:
             self._upgrades.finish()
         self.faults.stop()
-        self._until(RECOVER_US, self._is_healthy, "all nodes ready under one leader")
-        self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls have returned")
+        self.until(RECOVER_US, self.is_healthy, "all nodes ready under one leader")
+        self.until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls have returned")
         timeline.run_until(timeline.now_us + LATE_US)
-        self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
+        self.until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
         until_ms = self.witness.cluster_ms
-        self._until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
-        self._until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts match the breaches")
-        self._until(RECOVER_US, self._is_converged, "all nodes have applied the same")
+        self.until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
+        self.until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts match the breaches")
+        self.until(RECOVER_US, self._is_converged, "all nodes have applied the same")
         self._check_periodically()
         machines = [node.live.engine.machine for node in self.nodes]
         if len({machine.digest for machine in machines}) != 1:
@@ -464,7 +470,7 @@ class Simulation:
         if left:
             raise Violation(f"after everything has ended and expired, larger than in a new cluster: {left}")
 
-    def _is_healthy(self) -> bool:
+    def is_healthy(self) -> bool:
         leader = self.leader()
         return (
             leader is not None

@@ -16,7 +16,7 @@ from raftsched.store.due import spans
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
 from tests.sim.faults import upgrades
-from tests.sim.faults.plan import FaultPlan
+from tests.sim.faults.plan import GROUPS, FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
 # The simulated seconds with faults. The final drain takes additional time.
@@ -35,11 +35,19 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
     assert "stale results" not in outcome.summary
 
 
+def test_workers_say_goodbye_with_and_without_unreported_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(GROUPS, "workers", ("worker_drain",))
+    settings = Settings(fault_s=10.0, plan=FaultPlan(("workers",), every_s=(0.2, 0.8)), favoured=("_create_due",))
+    summary = simulate(1, settings=settings).summary
+    assert "'goodbyes'" in summary
+    assert "'early goodbyes'" in summary
+
+
 def test_other_jobs_fire_ahead_of_a_tenants_backlog() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(("crashes",)), has_bursts=True, favoured=("_create_burst",))
-    assert _count("ahead", simulate(1, settings=settings)) > 0
+    assert _count("ahead", simulate(4, settings=settings)) > 0
     # Without bursts, and with the production thresholds, nothing is fired ahead.
-    assert _count("ahead", simulate(1, settings=replace(settings, has_bursts=False))) == 0
+    assert _count("ahead", simulate(4, settings=replace(settings, has_bursts=False))) == 0
 
 
 def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPatch) -> None:

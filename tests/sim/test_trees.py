@@ -16,7 +16,7 @@ SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"
 
 
 def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
-    summary = simulate(1, settings=SETTINGS).summary
+    summary = simulate(5, settings=SETTINGS).summary
     assert all(event in summary for event in ("interrupted uploads", "SUSPEND", "DONE"))
 
 

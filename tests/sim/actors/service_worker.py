@@ -6,7 +6,7 @@ from raftsched.v1 import worker_pb2
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.worker import SimWorker
 from tests.sim.actors.worker_state import LeasedExecution, Result, Stream
-from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
+from tests.sim.world.timeline import MILLISECOND_US
 
 # The first two executions of failing handlers are poison: they kill every worker that runs them.
 POISONED = 2
@@ -42,7 +42,7 @@ class ServiceWorker(SimWorker):
         if leased.handler in FAILING and len(self._ledger.poisoned) < POISONED:
             self._ledger.poisoned.add(leased.execution)
         if leased.execution in self._ledger.poisoned:
-            self._soon(MILLISECOND_US // 2, self._die)
+            self._soon(MILLISECOND_US // 2, self._exit)
 
     def _has_level_2(self) -> bool:
         return any(node.is_up and node.live.engine.machine.level >= levels.LEVEL_2 for node in self._nodes)
@@ -56,7 +56,3 @@ class ServiceWorker(SimWorker):
         self._ledger.refused.add((leased.execution, leased.token))
         self._ledger.count("missing handlers")
         self._report_soon(result)
-
-    def _die(self) -> None:
-        self.crash()
-        self._timeline.after(SECOND_US // 2, lambda: None if self.is_up else self.start())

@@ -2,6 +2,9 @@
 
 A worker may crash, stall, report twice, report late, and acknowledge executions that it never leased. It never starts a
 handler after its session may have expired, because no cluster can defend against that.
+
+At each start, a worker draws whether it sends paced exchanges through a home stream. If not, it divides its credit
+among its streams and sends bare messages through any of them, like a worker before 0.5.0.
 """
 
 import random
@@ -32,6 +35,11 @@ HELLO_US = 8 * SECOND_US
 RELEASE_DROPPED_US = 3 * SECOND_US
 # Handlers stop at most this long before the session may expire.
 MARGIN_US = SECOND_US
+# These parts of an exchange wait for the interval, and for at most LONGEST_PACE_US for earlier confirmations.
+ROUTINE = ("ack", "fail", "started", "credit")
+LONGEST_PACE_US = SECOND_US
+# How often a worker that waits for a condition checks it.
+POLL_US = 20 * MILLISECOND_US
 
 
 class SimWorker:
@@ -48,6 +56,7 @@ class SimWorker:
         timeline: Timeline,
         network: Network,
         rng: random.Random,
+        bare_fraction: float,
         ledger: Ledger,
         cluster_ms: Callable[[], int],
     ) -> None:
@@ -61,6 +70,8 @@ class SimWorker:
         self._timeline = timeline
         self._network = network
         self._rng = rng
+        self._bare_fraction = bare_fraction
+        self._uses_exchanges = False
         self._ledger = ledger
         self._cluster_ms = cluster_ms
         self._while_stalled: list[Callable[[], None]] = []
@@ -91,7 +102,9 @@ class SimWorker:
         self._heartbeat = 0
         self._renewed_us = 0
         self._refused: set[tuple[int, int]] = set()
-        self._is_flush_due = False
+        # The attempts that have begun, and that have neither a confirmed outcome nor were ended by the cluster.
+        self._unreported: set[LeasedExecution] = set()
+        self._is_flush_due = self._is_draining = False
         self._past: list[tuple[int, int]] = []
 
     @property
@@ -104,6 +117,7 @@ class SimWorker:
         self.life += 1
         self._forget()
         self.is_up = True
+        self._uses_exchanges = self._rng.random() >= self._bare_fraction
         self._timeline.note("worker starts", self.number)
         for node in self._nodes:
             self._soon(self._rng.randint(0, 50 * MILLISECOND_US), partial(self._connect, node))
@@ -119,6 +133,29 @@ class SimWorker:
             self._record(leased, ended_ms=None, succeeded=False)
         self._streams = {}
         self._running = []
+
+    def _exit(self) -> None:
+        """Ends the process, which its supervisor soon starts again."""
+        self.crash()
+        self._timeline.after(SECOND_US // 2, lambda: None if self.is_up else self.start())
+
+    def drain(self, grace_us: int) -> None:
+        """Restarts gracefully: releases what has not begun, gives the rest `grace_us` to finish, and says Goodbye."""
+        self._timeline.note("worker drains", self.number)
+        self._is_draining = True
+        while self._waiting:
+            self._release(self._waiting.pop())
+        self._say_goodbye(self._timeline.now_us + grace_us)
+
+    def _say_goodbye(self, latest_us: int) -> None:
+        if self._unreported and self._timeline.now_us < latest_us:
+            self._soon(POLL_US, partial(self._say_goodbye, latest_us))
+            return
+        self._stop_all()
+        if stream := self._route():
+            self._ledger.count("early goodbyes" if self._unreported else "goodbyes")
+            self._send(stream, worker_pb2.WorkerMessage(goodbye={"all_reported": not self._unreported}))
+        self._soon(SECOND_US, self._exit)
 
     def stall(self) -> None:
         self._timeline.note("worker stalls", self.number)
@@ -179,6 +216,7 @@ class SimWorker:
             self._opening = stream
             self._opened_us = self._timeline.now_us
         hello = worker_pb2.Hello(worker=self.token or f"w{self.number}", session=self.session, queues=[QUEUE])
+        hello.uses_exchanges = self._uses_exchanges
         self._send(stream, worker_pb2.WorkerMessage(hello=hello))
 
         def no_welcome() -> None:
@@ -195,7 +233,43 @@ class SimWorker:
             self._lost(stream)
 
     def _send(self, stream: Stream, message: worker_pb2.WorkerMessage) -> None:
-        stream.connection.send(self.number, message.SerializeToString())
+        if not (self._uses_exchanges and stream.is_ready):
+            self._ledger.count("bare messages" if stream.is_ready else "hellos")
+            stream.connection.send(self.number, message.SerializeToString())
+            return
+        if message.HasField("credit"):
+            stream.parts = [part for part in stream.parts if not part.HasField("credit")]
+        stream.parts.append(message)
+        if message.WhichOneof("message") in ROUTINE and not message.credit.withdraw:
+            self._exchange_soon(stream)
+        else:
+            self._exchange(stream)
+
+    def _exchange_soon(self, stream: Stream) -> None:
+        if not stream.has_timer:
+            stream.has_timer = True
+            self._soon(GATHER_US, partial(self._exchange_when_due, stream))
+
+    def _exchange_when_due(self, stream: Stream) -> None:
+        if self._streams.get(stream.node.number) is not stream:
+            return
+        awaits_confirm = stream.interval_us and any(way[0] is stream for way in self._unconfirmed)
+        due_us = stream.exchanged_us + (LONGEST_PACE_US if awaits_confirm else stream.interval_us)
+        if (wait_us := due_us - self._timeline.now_us) > 0 and not self._is_draining:
+            self._soon(min(wait_us, POLL_US), partial(self._exchange_when_due, stream))
+        else:
+            self._exchange(stream)
+            stream.has_timer = False
+
+    def _exchange(self, stream: Stream) -> None:
+        """Sends everything that is ready for the stream as one message."""
+        if stream is self._home():
+            self._flush()
+        if stream.parts:
+            self._ledger.count("exchanges")
+            message = worker_pb2.WorkerMessage(exchange={"messages": stream.parts})
+            stream.parts, stream.exchanged_us = [], self._timeline.now_us
+            stream.connection.send(self.number, message.SerializeToString())
 
     def _lost(self, stream: Stream) -> None:
         if self._streams.get(stream.node.number) is not stream:
@@ -207,7 +281,14 @@ class SimWorker:
             self._send_again(self._unconfirmed.pop(way))
         for way in [way for way in self._claims if way[0] is stream]:
             del self._claims[way]
+        self._grant_through_home()
+        self._flush_soon()
         self._soon(self._rng.randint(*RECONNECT_US), partial(self._connect, stream.node))
+
+    def _home(self) -> Stream | None:
+        """Returns the stream for reports and credit. A worker without exchanges has none."""
+        ready = [stream for _, stream in sorted(self._streams.items()) if stream.is_ready]
+        return ready[self.session % len(ready)] if ready and self._uses_exchanges else None
 
     def _route(self, avoid: Stream | None = None) -> Stream | None:
         ready = [stream for stream in self._streams.values() if stream.is_ready]
@@ -215,6 +296,17 @@ class SimWorker:
         return self._rng.choice(others or ready) if ready else None
 
     def _take(self, stream: Stream, message: worker_pb2.ServerMessage) -> None:
+        is_exchange = message.HasField("exchange")
+        if self._streams.get(stream.node.number) is stream and is_exchange != (
+            self._uses_exchanges and stream.is_ready
+        ):
+            raise Violation(f"worker {self.number} got a message in the wrong form: {message}")
+        stream.interval_us = message.exchange.interval_ms * MILLISECOND_US
+        for part in message.exchange.messages if is_exchange else [message]:
+            self._take_part(stream, part)
+        self._grant_through_home()
+
+    def _take_part(self, stream: Stream, message: worker_pb2.ServerMessage) -> None:
         if self._streams.get(stream.node.number) is not stream:
             return
         kind = message.WhichOneof("message")
@@ -247,11 +339,16 @@ class SimWorker:
             self._lost(stream)
             return
         stream.is_ready = True
-        self._grant(stream)
+        if not self._uses_exchanges:
+            self._grant(stream)
         self._flush_soon()
 
     def _session_over(self) -> None:
         """Drops all leases of the lost session, and reconnects to open a new session."""
+        if self._is_draining:
+            self._exit()
+            return
+        self._ledger.count("lost sessions")
         self._timeline.note("session lost", self.number, self.session)
         for stream in list(self._streams.values()):
             stream.connection.shut(self.number)
@@ -277,7 +374,8 @@ class SimWorker:
         if stream is not None:
             self._heartbeat += 1
             self._heartbeats[self._heartbeat] = self._timeline.now_us
-            beat = worker_pb2.Heartbeat(sequence=self._heartbeat, held_tokens=self._tokens(), draining=session % 7 == 0)
+            draining = self._is_draining or session % 7 == 0
+            beat = worker_pb2.Heartbeat(sequence=self._heartbeat, held_tokens=self._tokens(), draining=draining)
             self._send(stream, worker_pb2.WorkerMessage(heartbeat=beat))
             self._heartbeats.pop(self._heartbeat - 64, None)
         self._soon(self._heartbeat_us, partial(self._beat, session))
@@ -296,19 +394,51 @@ class SimWorker:
     def _grant(self, stream: Stream) -> None:
         """Tops up the stream's credit to an equal part of the worker's capacity."""
         share = max(1, (CONCURRENCY + PREFETCH) // len(self._nodes))
-        if stream.load < share:
+        if stream.load < share and not self._is_draining:
             stream.credit += share - stream.load
             stream.load = share
             self._send(stream, worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=stream.credit)))
 
+    def _grant_through_home(self) -> None:
+        """Asks the home for all that the worker has room for. While the home is quiet, other streams keep 1 each."""
+        if (home := self._home()) is None or self._is_draining:
+            return
+        room = CONCURRENCY + PREFETCH - len(self._waiting) - len(self._running)
+        others = [stream for stream in self._streams.values() if stream.is_ready and stream is not home]
+        for stream in others:
+            if stream.unused_credit > 1:
+                self._set_credit(stream, 0)
+            room -= stream.unused_credit
+        for stream in others:
+            if not home.interval_us and not stream.unused_credit and room > max(PREFETCH + 1, home.unused_credit):
+                self._set_credit(stream, 1)
+                room -= 1
+        if room > home.unused_credit:
+            self._set_credit(home, room, prefetch=min(room, PREFETCH))
+
+    def _set_credit(self, stream: Stream, unused: int, prefetch: int = 0) -> None:
+        """Raises the stream's unused credit, or with 0 withdraws it."""
+        stream.credit = stream.received + unused
+        credit = worker_pb2.Credit(total=stream.credit, withdraw=not unused, prefetch=prefetch)
+        self._send(stream, worker_pb2.WorkerMessage(credit=credit))
+
     def _leased(self, stream: Stream, batch: worker_pb2.LeaseBatch) -> None:
-        for leased in executions_of(batch):
+        if batch.known_kinds:
+            self._ledger.count("batches with known kinds")
+        executions = executions_of(batch, stream.kinds if self._uses_exchanges else [])
+        decoded = {leased.execution: (leased.handler, leased.tenant) for leased in executions}
+        self._ledger.leases.received(self.session, batch.token, decoded)
+        stream.received += len(executions)
+        for leased in executions:
             execution = leased.execution
             self._ledger.granted.add((batch.token, execution))
             self._past.append((batch.token, execution))
-            if (batch.token, execution) not in self._refused and self._may_run:
+            if self._is_draining:
+                self._release(leased)
+            elif (batch.token, execution) not in self._refused and self._may_run:
                 self._waiting.append(leased)
-        self._soon(0, partial(self._return_credit, stream, len(batch.execution_ids)))
+        if not self._uses_exchanges:
+            self._soon(0, partial(self._return_credit, stream, len(batch.execution_ids)))
         self._run_more()
 
     def _return_credit(self, stream: Stream, count: int) -> None:
@@ -316,7 +446,7 @@ class SimWorker:
         if self._streams.get(stream.node.number) is not stream:
             return
         if len(self._waiting) + len(self._running) > CONCURRENCY + PREFETCH:
-            self._soon(20 * MILLISECOND_US, partial(self._return_credit, stream, count))
+            self._soon(POLL_US, partial(self._return_credit, stream, count))
             return
         stream.load -= count
         self._grant(stream)
@@ -344,6 +474,8 @@ class SimWorker:
                 if cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
                     # The worker still has the lease, so it reports the outcome.
                     self._report_soon(Result(leased, False, self._wall_ms, self._cluster_ms()))
+                else:
+                    self._unreported.discard(leased)
 
     def _release(self, leased: LeasedExecution) -> None:
         stream = self._route()
@@ -359,12 +491,14 @@ class SimWorker:
             leased = self._waiting.pop(0)
             if self._may_run:
                 self._begin(leased)
+        self._grant_through_home()
 
     def _begin(self, leased: LeasedExecution) -> None:
         leased.has_begun = True
         leased.started_ms = self._cluster_ms()
         leased.worker_started_ms = self._wall_ms
         self._running.append(leased)
+        self._unreported.add(leased)
         self._ledger.begun.append(leased.execution)
         if self._ledger.payloads.setdefault(leased.execution, leased.payload) != leased.payload:
             raise Violation(
@@ -386,7 +520,7 @@ class SimWorker:
         self._finish(leased)
 
     def _report_started(self, leased: LeasedExecution) -> None:
-        stream = self._route()
+        stream = self._home() or self._route()
         if leased.is_over or stream is None:
             return
         started = worker_pb2.Started(started_ms=max(0, leased.worker_started_ms))
@@ -424,13 +558,15 @@ class SimWorker:
     # --- results ----------------------------------------------------------------------------------------------------
 
     def _flush_soon(self) -> None:
-        if not self._is_flush_due:
+        if home := self._home():
+            self._exchange_soon(home)
+        elif not self._is_flush_due:
             self._is_flush_due = True
             self._soon(GATHER_US, self._flush)
 
     def _flush(self, avoid: Stream | None = None) -> None:
         self._is_flush_due = False
-        stream = self._route(avoid)
+        stream = self._route(avoid) if avoid else self._home() or self._route()
         if stream is None or not self._unsent:
             # The results are flushed when the next stream becomes ready.
             return
@@ -495,6 +631,7 @@ class SimWorker:
             return
         for result in results:
             leased = result.leased
+            self._unreported.discard(leased)
             if leased.execution in stale:
                 self._ledger.count("stale results")
             elif result.succeeded:

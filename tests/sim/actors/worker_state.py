@@ -18,6 +18,7 @@ class LeasedExecution:
     scheduled_for_ms: int
     attempt: int
     handler: str
+    tenant: str
     payload: str
     max_attempts: int
     started_ms: int = 0
@@ -76,11 +77,25 @@ class Stream:
     node: SimNode
     connection: Connection
     is_ready: bool = False
+    # Running totals: the executions that the worker has asked for, and those that it has got.
     credit: int = 0
-    # The credit that this stream has outstanding, including received executions that the worker has no capacity for
-    # yet.
+    received: int = 0
+    # Without exchanges: the credit that this stream has outstanding, including received executions that the worker has
+    # no capacity for yet.
     load: int = 0
     sequence: int = 0
+    # The job kinds of the latest batch.
+    kinds: list[worker_pb2.JobKind] = field(default_factory=list)
+    # The parts of the next exchange, and whether a timer will send them.
+    parts: list[worker_pb2.WorkerMessage] = field(default_factory=list)
+    has_timer: bool = False
+    # The node's latest exchange interval, and when the worker sent its latest exchange.
+    interval_us: int = 0
+    exchanged_us: int = 0
+
+    @property
+    def unused_credit(self) -> int:
+        return max(0, self.credit - self.received)
 
 
 def encoding_of(execution: int) -> execution_pb2.ResultEncoding:
@@ -129,12 +144,13 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
     return message
 
 
-def executions_of(batch: worker_pb2.LeaseBatch) -> list[LeasedExecution]:
-    """Unpacks a lease batch into its executions."""
+def executions_of(batch: worker_pb2.LeaseBatch, kinds: list[worker_pb2.JobKind]) -> list[LeasedExecution]:
+    """Unpacks a lease batch into its executions, and updates `kinds`, the job kinds of its stream."""
+    kinds[batch.known_kinds :] = batch.kinds
     upstreams = {one.execution_id: [up.execution_id for up in one.executions] for one in batch.upstreams}
     found = []
     for at, execution in enumerate(batch.execution_ids):
-        kind = batch.kinds[batch.kind_indexes[at] if batch.kind_indexes else 0]
+        kind = kinds[batch.kind_indexes[at] if batch.kind_indexes else 0]
         leased = LeasedExecution(
             batch.token,
             execution,
@@ -142,6 +158,7 @@ def executions_of(batch: worker_pb2.LeaseBatch) -> list[LeasedExecution]:
             batch.scheduled_for_ms[at],
             batch.attempts[at] if batch.attempts else 1,
             kind.handler,
+            batch.tenants[at] if batch.tenants else kind.tenant,
             (batch.payloads[at] if batch.payloads else b"").decode(),
             kind.max_attempts,
             upstreams=upstreams.get(execution, []),

@@ -8,6 +8,7 @@ from tests.sim.actors.specs import Spec
 from tests.sim.checks.archive import Archive
 from tests.sim.checks.dedup_watch import KeyBook
 from tests.sim.checks.history import History
+from tests.sim.checks.lease_watch import LeaseWatch
 
 
 @dataclass(slots=True)
@@ -101,6 +102,7 @@ class Ledger:
     # The rows that retention has removed.
     archive: Archive = field(default_factory=Archive)
     history: History = field(default_factory=History)
+    leases: LeaseWatch = field(default_factory=LeaseWatch)
 
     jobs: dict[str, JobRecord] = field(default_factory=dict)
     jobs_asked: int = 0

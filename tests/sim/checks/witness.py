@@ -32,9 +32,11 @@ from tests.sim.checks.bulk_watch import BulkWatch
 from tests.sim.checks.due_times import DueTimes
 from tests.sim.checks.feed_watch import FeedWatch
 from tests.sim.checks.history import History
+from tests.sim.checks.lease_watch import LeaseWatch
 from tests.sim.checks.limit_watch import LimitWatch
 from tests.sim.checks.message_watch import check_refusal
 from tests.sim.checks.worker_group_watch import WorkerGroupWatch
+from tests.sim.world.cpu import Cpu
 from tests.sim.world.disk import Disk
 from tests.sim.world.timeline import Timeline, Violation
 
@@ -114,6 +116,7 @@ class Witness:
         self.audit = AuditWatch()
         self.bulk = BulkWatch()
         self.history = History()
+        self.leases = LeaseWatch()
         self.limits = LimitWatch()
         self.worker_groups = WorkerGroupWatch()
         self.feed = FeedWatch()
@@ -351,14 +354,16 @@ class Witness:
                 if token <= self._tokens.get(number, 0):
                     raise Violation(f"execution {execution} was leased under {token}, not beyond its earlier tokens")
                 self._tokens[number] = token
+                self.leases.granted(machine._context, execution, value)
             elif token != int.from_bytes(old[rows.EXECUTION_TOKEN], "big"):
                 raise Violation(f"execution {execution} got another token without a lease")
 
 
 class SimMachine(Machine):
-    """The real state machine, instrumented to report its commands and writes to the witness."""
+    """The real state machine, instrumented to report its commands and writes to the witness and to the CPU."""
 
-    def __init__(self, store: Store, *, node_id: int, witness: Witness, disk: Disk) -> None:
+    def __init__(self, store: Store, *, node_id: int, witness: Witness, disk: Disk, cpu: Cpu) -> None:
+        self.cpu = cpu
         self._witness = witness
         self._disk = disk
         self._command = b""
@@ -377,6 +382,7 @@ class SimMachine(Machine):
 
     def _apply_command(self, data: bytes, effects: Effects) -> None:
         self._command = data
+        self.cpu.charge(commands=1)
         command = command_pb2.Command.FromString(data)
         history, is_first = self._witness.history, self.applied_index >= self._witness.applied_index
         is_watched = is_first and (command.HasField("update_job") or command.HasField("once"))
@@ -455,8 +461,10 @@ def _watch_executions(machine: SimMachine, witness: Witness) -> None:
         original = getattr(owner, name)
 
         def watched(*arguments: Any, **options: Any) -> None:
+            batch = batch_of(*arguments)
+            machine.cpu.charge(executions=len(batch))
             if machine.applied_index >= witness.applied_index:
-                witness.executions_written(machine, batch_of(*arguments))
+                witness.executions_written(machine, batch)
             original(*arguments, **options)
 
         setattr(owner, name, watched)

@@ -31,7 +31,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "clocks": ("clock", "drift"),
     "leaders": ("transfer", "step_down"),
     "members": ("remove", "remove_leader", "remove_two", "remove_in_split"),
-    "workers": ("worker_crash", "worker_stall", "worker_cut", "worker_clock"),
+    "workers": ("worker_crash", "worker_drain", "worker_stall", "worker_cut", "worker_clock"),
     "delays": ("delay", "delay_leader", "transfer_often"),
     "freezes": ("freeze", "freeze_leader"),
     "hangs": ("hang_disk", "hang_leaders_disk"),
@@ -427,6 +427,13 @@ class Faults:
             return False
         worker.crash()
         self._later((0.5, 10.0), lambda: None if worker.is_up else worker.start())
+        return True
+
+    def _worker_drain(self) -> bool:
+        worker = self._worker()
+        if worker is None:
+            return False
+        worker.drain(self._rng.choice((0, 1, 8)) * SECOND_US)
         return True
 
     def _worker_stall(self) -> bool:

@@ -1,6 +1,6 @@
 """A machine's clocks: the wall clock may be wrong and jump, and the monotonic clock may miss a pause."""
 
-from tests.sim.world.timeline import Timeline
+from tests.sim.world.timeline import SECOND_US, Timeline
 
 
 class SimClock:
@@ -12,13 +12,19 @@ class SimClock:
         # The total time for which the monotonic clock was frozen, and the start of the current freeze.
         self._missed_s = 0.0
         self._frozen_at_s: float | None = None
+        # The monotonic time at which the machine's latest computation ends.
+        self._computed_s = 0.0
 
     def wall_ms(self) -> int:
         return self._timeline.true_ms + self.offset_ms
 
     def monotonic(self) -> float:
         now_s = self._timeline.now_s if self._frozen_at_s is None else self._frozen_at_s
-        return now_s - self._missed_s + 1_000.0
+        return max(now_s - self._missed_s + 1_000.0, self._computed_s)
+
+    def run_ahead(self, by_us: int) -> None:
+        """Advances the monotonic clock within an event. The clock then stands still until the timeline catches up."""
+        self._computed_s = self.monotonic() + by_us / SECOND_US
 
     def freeze(self) -> None:
         self._frozen_at_s = self._timeline.now_s

@@ -9,6 +9,7 @@ from raftsched.node.engine import Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.raft.log import RaftLog
 from tests.sim.checks.witness import SimMachine, Witness
+from tests.sim.world.cpu import Cpu
 from tests.sim.world.disk import MAP_BYTES, Disk, SimStore
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.peers import SimPeers
@@ -23,9 +24,11 @@ WAKE_US = 30
 class SimEngine(Engine):
     """An engine on a simulated disk, with an instrumented state machine and log."""
 
-    def __init__(self, config: NodeConfig, environment: EngineEnvironment, disk: Disk, witness: Witness) -> None:
+    def __init__(
+        self, config: NodeConfig, environment: EngineEnvironment, disk: Disk, cpu: Cpu, witness: Witness
+    ) -> None:
         self._store_type = partial(SimStore, disk=disk)
-        self._machine_type = partial(SimMachine, witness=witness, disk=disk)
+        self._machine_type = partial(SimMachine, witness=witness, disk=disk, cpu=cpu)
         self._log_type = partial(LOG_TYPES[-1], map_size=MAP_BYTES, cache_bytes=LOG_CACHE_BYTES)
         super().__init__(config, environment)
         self._watch_truncations()
@@ -87,11 +90,14 @@ class SimCore(Core):
         return self._engine
 
     def iterate(self) -> float:
-        """Runs one iteration, like `Core._iterate`. Returns the seconds until the next iteration is due."""
+        """Runs one iteration, like `Core._iterate` up to `flush`. Returns the seconds until the next one is due."""
         self._wait_s = 0.0
         self._take_calls()
         wait_s = self._engine.step()
         self._resolve_commit_waiters()
         self._update_health()
-        self._flush_to_loop()
         return wait_s if self._inbox.empty() else 0.0
+
+    def flush(self) -> None:
+        """Passes an iteration's results to the event loop."""
+        self._flush_to_loop()

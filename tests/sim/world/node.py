@@ -44,13 +44,14 @@ from tests.sim.checks.witness import Witness
 from tests.sim.world.calls import CallContext, CallResult, StreamContext
 from tests.sim.world.clocks import SimClock
 from tests.sim.world.core import SimCore, SimEngine
+from tests.sim.world.cpu import Cpu
 from tests.sim.world.disk import Disk, SimBackground
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Connection, Network
 from tests.sim.world.peers import SimPeers
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# The range of durations of one iteration of the core on an otherwise idle machine.
+# The range of durations of one iteration of the core on an otherwise idle machine, apart from its commands (cpu.py).
 ROUND_US = (30, 250)
 # The number of final log entries whose terms are remembered while a node is down.
 REMEMBERED_TERMS = 100
@@ -75,11 +76,13 @@ class SimNode:
         rng: random.Random,
         settings: dict[str, Any],
         round_us: tuple[int, int],
+        cpu_slowdown: int,
         find: Callable[[int], "SimNode"],
     ) -> None:
         self.number = number
         self.directory = directory
         self.clock = SimClock(timeline)
+        self.cpu = Cpu(self.clock, cpu_slowdown)
         self.disk = Disk(directory)
         self.core: SimCore | None = None
         self.is_paused = False
@@ -191,6 +194,7 @@ class SimNode:
                 replace(self._config, upgrade_hold=self.release.pins_level),
                 self._environment(),
                 self.disk,
+                self.cpu,
                 self._witness,
             )
         except StoreCorrupt as error:
@@ -344,7 +348,7 @@ class SimNode:
         if self._next_round_us != at_us or self.lives != life or self.core is None or self.is_paused:
             return
         self._next_round_us = None
-        core = self.core
+        core, before_us = self.core, self.cpu.spent_us
         try:
             wait_s = core.iterate()
         except Violation:
@@ -358,8 +362,14 @@ class SimNode:
             self._find_divergence(core)
             return
         self._witness.stepped(self, core.engine)
-        self._busy_until_us = self._timeline.now_us + self._rng.randint(*self._round_us)
-        self.wake(int(wait_s * SECOND_US))
+        if spent_us := self.cpu.spent_us - before_us:
+            self._timeline.after(spent_us, core.flush)
+        else:
+            core.flush()
+        self._busy_until_us = self._timeline.now_us + spent_us + self._rng.randint(*self._round_us)
+        # The iteration may have woken its own core, before its duration was known.
+        is_woken, self._next_round_us = self._next_round_us is not None, None
+        self.wake(0 if is_woken else spent_us + int(wait_s * SECOND_US))
 
     def _stop_on_error(self, error: Exception, core: SimCore) -> None:
         """Ends the process after a fatal error. Raises Violation unless an injected fault explains the error."""

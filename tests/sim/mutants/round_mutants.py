@@ -1,0 +1,38 @@
+"""Mutants of the rounds in which a node serves its workers. test_fleet.py runs them."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any
+from unittest import mock
+
+from raftsched.dispatch import lease_planner, rounds
+from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.dispatch.ports import Proposal
+from raftsched.state.results import Leased, Result
+
+
+@contextmanager
+def serves_each_worker_alone() -> Iterator[None]:
+    """Each report, heartbeat and lease is a command of its own, and nothing bounds the number of leases."""
+    commands = LeasePlanner._commands
+
+    def singly(planner: LeasePlanner, group: Any, streams: list[Any], _likely: int) -> Iterator[Proposal]:
+        for stream in streams:
+            yield from commands(planner, group, [stream], stream.limit)
+
+    with (
+        mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
+        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=lambda _, group, *__: ([*group.available], False)),
+    ):
+        yield
+
+
+def swaps_the_shares() -> AbstractContextManager[Any]:
+    """The leases of one LeaseMany go to its streams in reverse order."""
+    leases_in = lease_planner.leases_in
+
+    def swapped(result: Result) -> Mapping[int, Leased]:
+        leases = leases_in(result)
+        return dict(zip(leases, [*leases.values()][::-1], strict=True))
+
+    return mock.patch.object(lease_planner, "leases_in", swapped)
