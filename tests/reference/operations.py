@@ -397,7 +397,7 @@ def work(world: World, step: Step) -> None:
 
 
 def _lease(world: World, step: Step, limit: int) -> list[Execution]:
-    """Deals up to `limit` executions out to the workers, and starts them."""
+    """Allocates up to `limit` executions to the workers, and starts them."""
     many = command_pb2.LeaseMany(queues=["default"])
     for at, session in enumerate(world.sessions):
         many.shares.add(session=session, limit=len(range(at, limit, len(world.sessions))))

@@ -1,4 +1,4 @@
-"""LeaseMany deals one selection out to many sessions, and each share becomes a lease of its own."""
+"""LeaseMany allocates one selection to many sessions, and each share becomes a lease of its own."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -182,7 +182,7 @@ def test_executions_past_their_start_deadline_end_and_the_others_keep_their_shar
     assert [node.state_of(execution) for execution in (1, 4, 5)] == [CANCELLED] * 3
 
 
-def test_the_backlog_of_a_cancelled_job_is_dealt_to_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_backlog_of_a_cancelled_job_is_allocated_to_nobody(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 2)
     (job,) = node.create(ticks_ms=minutely(3, first=600), overlap=job_pb2.OVERLAP_POLICY_ALLOW)
     node.batch(*[command_pb2.TriggerJob(job=job, key=str(number)) for number in range(8)])
