@@ -98,6 +98,9 @@ def layout_of(descriptor: Any) -> tuple[bool, dict[str, Kind], tuple[str, ...]]:
 
 
 def _needs_check(descriptor: Any) -> bool:
+    if descriptor.name == "WorkerExchange":
+        # This type is recursive. Only a worker's first message is checked, and the stream refuses any but a Hello.
+        return False
     return any(layout_of(descriptor)) or "queues" in descriptor.fields_by_name
 
 
