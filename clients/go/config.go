@@ -30,7 +30,9 @@ import (
 const (
 	devNodes        = "127.0.0.1:7101 127.0.0.1:7102 127.0.0.1:7103"
 	maxMessageBytes = 64 << 20
-	connectTimeout  = 5 * time.Second
+	// The flow-control window of HTTP/2. gRPC would grow it to the same size at most.
+	windowBytes    = 16 << 20
+	connectTimeout = 5 * time.Second
 )
 
 // Config describes how to connect to a cluster. Fields that are not set are read from the environment.
@@ -95,6 +97,9 @@ func (c Config) dial(address string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(c.security),
 		grpc.WithNoProxy(),
+		// With its adaptive windows, gRPC would ping the node after nearly every message that it receives.
+		grpc.WithStaticStreamWindowSize(windowBytes),
+		grpc.WithStaticConnWindowSize(windowBytes),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, PermitWithoutStream: true}),
 		// gRPC's default backoff grows to two minutes, but a restarted node should be used again within seconds.

@@ -21,6 +21,7 @@ from raftsched.api.access.service import sign_in_of
 from raftsched.api.alerts.delivery_loop import DeliveryLoop
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.credential_reload import grpc_credentials, https_context, reload_credentials
+from raftsched.api.event_loop import NodeEventLoop
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
@@ -237,11 +238,12 @@ def run_node(config: NodeConfig) -> None:
     # Exempt the imported modules from garbage collection. Traversing them would stop all threads for about 40 ms in
     # each full collection.
     gc.freeze()
-    # A batch of jobs allocates thousands of short-lived tuples. At the default threshold of 700 allocations, the
-    # garbage collector would traverse them several times.
-    gc.set_threshold(20_000)
+    # A batch of jobs allocates thousands of short-lived tuples, and a round of a large fleet tens of thousands of
+    # objects. At the default threshold of 700 allocations, the garbage collector would traverse them several times.
+    gc.set_threshold(200_000)
     try:
-        asyncio.run(Node(config).run())
+        with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
+            runner.run(Node(config).run())
     except lmdb.Error as error:
         if isinstance(refusal := unusable(config.data_dir, error), OSError):
             raise refusal from error

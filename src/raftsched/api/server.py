@@ -90,6 +90,9 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
     (MIN_PING_INTERVAL_OPTION, MIN_PING_INTERVAL_MS),
+    # The flow-control window is fixed. To adapt it, gRPC would ping a quiet connection after nearly every message.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", 4 << 20),
 )
 
 

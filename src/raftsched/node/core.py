@@ -50,6 +50,11 @@ VERIFY_CPU_FRACTION = 0.25
 VIEW_EVERY_S = 1.0
 # While a call waits for the node's status or metrics, it checks this often whether the core thread is stalled.
 STALL_CHECK_EVERY_S = 0.25
+# After an iteration that has used this much CPU time, the core thread yields to the event loop for up to as long again.
+YIELD_AFTER_S = 0.005
+LONGEST_YIELD_S = 0.1
+# The event loop has caught up when one of its iterations takes less than this.
+_IDLE_LOOP_S = 0.000_05
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
@@ -414,7 +419,10 @@ class Core:
         failure: Exception | None = None
         try:
             while not self._stopping:
+                began_s = time.thread_time()
                 self._iterate()
+                if (busy_s := time.thread_time() - began_s) > YIELD_AFTER_S:
+                    self._yield_to_loop(min(busy_s, LONGEST_YIELD_S))
         except Exception as error:
             # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
             # it.
@@ -429,6 +437,25 @@ class Core:
         self._peers.close()
         self.call_on_loop(partial(self._loop_callbacks.core_stopped, failure))
         self._flush_to_loop()
+
+    def _yield_to_loop(self, at_most_s: float) -> None:
+        """Waits until the event loop has caught up.
+
+        The loop gives up the GIL in each system call, and gets it back from a busy thread only after the switch
+        interval. Beside a core thread that applies entries without a pause, it would not keep up even with heartbeats.
+        """
+        done = threading.Event()
+
+        def probe(previous_s: float) -> None:
+            now_s = time.monotonic()
+            if now_s - previous_s < _IDLE_LOOP_S:
+                done.set()
+            elif not done.is_set():
+                self._loop.call_soon(probe, now_s)
+
+        self._loop.call_soon_threadsafe(probe, 0.0)
+        done.wait(at_most_s)
+        done.set()
 
     def _open(self) -> None:
         wake = self._peers.wake

@@ -1,0 +1,37 @@
+"""The node's event loop takes gRPC's finished operations in batches, and misses none."""
+
+import asyncio
+from unittest import mock
+
+import grpc
+
+from raftsched.api import event_loop
+
+CALLS = 500
+
+
+async def echo_all() -> list[bytes]:
+    async def echo(request: bytes, _context: object) -> bytes:
+        return request
+
+    methods = {"echo": grpc.unary_unary_rpc_method_handler(echo)}
+    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+            call = channel.unary_unary("/test/echo")
+            return await asyncio.gather(*[call(b"%d" % number, timeout=60) for number in range(CALLS)])
+    finally:
+        await server.stop(None)
+
+
+def test_the_loop_recognizes_the_installed_grpcio_and_completes_every_call() -> None:
+    """If this passes with a grpcio that is newer than NEWEST_KNOWN_GRPC, read its callback, and raise that constant."""
+    with (
+        mock.patch.object(event_loop, "NEWEST_KNOWN_GRPC", (2, 0)),
+        mock.patch.object(event_loop, "_handle_all", wraps=event_loop._handle_all) as handle_all,
+        asyncio.Runner(loop_factory=event_loop.NodeEventLoop) as runner,
+    ):
+        assert runner.run(echo_all()) == [b"%d" % number for number in range(CALLS)]
+    assert handle_all.called
