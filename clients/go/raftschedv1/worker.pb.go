@@ -609,7 +609,7 @@ type NodeExchange struct {
 	// Handle them in order. None is a Welcome or an exchange.
 	Messages []*ServerMessage `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
 	// The exchange interval: the time that the worker should leave between two exchanges on this stream, until a later
-	// message changes it. It grows with the node's load, up to 1,000. It is 0 only while the node has little to do.
+	// message changes it. It grows with the node's load, up to 2,000. It is 0 only while the node has little to do.
 	IntervalMs    uint32 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

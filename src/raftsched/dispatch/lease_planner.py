@@ -9,7 +9,6 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 from operator import attrgetter
 
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
@@ -24,7 +23,7 @@ from raftsched.store.id_columns import pack_ids
 # The most executions, commands and streams of a group that one round leases for. They bound the round's duration.
 LEASE_LIMIT = MAX_EXECUTIONS
 COMMANDS_AT_ONCE = 32
-STREAMS_AT_ONCE = 500
+STREAMS_AT_ONCE = 1_000
 # The most payload bytes that one command leases, since a lease reaches its worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
@@ -42,6 +41,7 @@ REVIEW_EVERY_S = 1.0
 class _Stream:
     session: int
     queues: tuple[str, ...]
+    uses_exchanges: bool
     # Delivers a lease. It is None once the stream has closed.
     on_leased: Callable[[Leased], None] | None
     # The handlers from the worker's Hello, until the replicated state is known to have them, and whether the
@@ -91,6 +91,16 @@ class _Group:
     emptied_s: float = -math.inf
 
 
+@dataclass(slots=True)
+class _Room:
+    """How many more executions fit into the planned round: in all, and for streams without exchanges."""
+
+    total: int
+    unpaced: int
+    # Whether a stream was left out for lack of room.
+    is_full: bool = False
+
+
 class LeasePlanner:
     """The credit of this node's streams. Only the core thread uses it, and all times are monotonic.
 
@@ -115,9 +125,10 @@ class LeasePlanner:
         self._reviewed = clock.monotonic(), machine.level
         # The time since which every plan has had to leave out streams for which executions were ready.
         self._full_since_s = math.inf
-        # Set by `plan`: since when one of its streams has waited for a place in a round, and when to plan again even if
-        # nothing changes.
-        self.wanted_s = self.due_s = math.inf
+        # Set by `plan`: since when any of its streams, and one that uses exchanges, has waited for a place in a round.
+        self.wanted_s = self.paced_wanted_s = math.inf
+        # Also set by `plan`: when to plan again even if nothing changes.
+        self.due_s = math.inf
 
     @property
     def stream_count(self) -> int:
@@ -138,9 +149,12 @@ class LeasePlanner:
         queues: Sequence[str],
         on_leased: Callable[[Leased], None],
         handlers: frozenset[str] = frozenset(),
+        *,
+        uses_exchanges: bool = True,
     ) -> None:
         """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
-        stream = self._streams[stream_id] = _Stream(session, tuple(dict.fromkeys(queues)), on_leased, handlers)
+        stream = _Stream(session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers)
+        self._streams[stream_id] = stream
         self._place(stream)
 
     def close(self, stream_id: int) -> None:
@@ -194,42 +208,46 @@ class LeasePlanner:
         """Whether executions are left that the streams of the latest leases could have run."""
         return any(self._machine.leasable(queue, group.handlers) for group in self._asked for queue in group.queues)
 
-    def plan(self) -> list[Proposal]:
+    def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
         """Returns the next round's leases. The groups are served round-robin, which matters under a common limit."""
         self.due_s = math.inf
         if self._is_stopped:
             return []
-        self.wanted_s = now_s = self._clock.monotonic()
+        self.wanted_s = self.paced_wanted_s = now_s = self._clock.monotonic()
         self._review(now_s)
         proposals: list[Proposal] = []
         asked: list[_Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
-        left, expected, is_full = LEASE_LIMIT, 0, False
+        room, expected = _Room(LEASE_LIMIT, unpaced_limit), 0
         for group in self._awake_groups():
             by_queue = {queue: self._leasable(group, queue, claimed.get(queue, 0), now_s) for queue in group.queues}
             coming, group.expected = group.expected, 0
             if not (wanted := sum(by_queue.values()) + coming):
                 continue
-            if left <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
-                is_full = True
+            if room.total <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
+                room.is_full = True
                 break
-            streams, is_cut_short = self._choose(group, wanted, left, now_s)
-            is_full |= is_cut_short
-            if streams:
+            if streams := self._choose(group, wanted, room, now_s):
                 likely = min(wanted, sum(stream.limit for stream in streams))
-                self.wanted_s = min(self.wanted_s, max(group.available[streams[0]], self._full_since_s))
+                self._note_waits(group, streams)
                 proposals += self._commands(group, streams, likely)
                 asked.append(group)
-                left, expected = left - likely, expected + coming
+                room.total -= likely
+                expected += coming
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
-        self._full_since_s = min(self._full_since_s, now_s) if is_full else math.inf
+        self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
         if expected:
             # All shards are named, because a job's shard follows from its id, which is not assigned yet.
             fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=expected)
             proposals.insert(0, Proposal(command_pb2.Command(fire=fire), expected, _ignore))
         return proposals
+
+    def _note_waits(self, group: _Group, streams: Sequence[_Stream]) -> None:
+        self.wanted_s = min(self.wanted_s, max(group.available[streams[0]], self._full_since_s))
+        if paced := next((stream for stream in streams if stream.uses_exchanges), None):
+            self.paced_wanted_s = min(self.paced_wanted_s, max(group.available[paced], self._full_since_s))
 
     def _awake_groups(self) -> list[_Group]:
         for queue in self._machine.take_filled_queues():
@@ -260,23 +278,27 @@ class LeasePlanner:
             self.due_s = min(self.due_s, due_s)
         return due_s <= now_s
 
-    def _choose(self, group: _Group, wanted: int, left: int, now_s: float) -> tuple[list[_Stream], bool]:
-        """Returns the streams that have waited longest, until their free slots suffice for `wanted` executions.
-
-        Also returns whether the round's bounds cut the list short. `left` executions still fit into the round.
-        """
+    def _choose(self, group: _Group, wanted: int, room: _Room, now_s: float) -> list[_Stream]:
+        """Returns the streams that have waited longest, until their free slots suffice for `wanted` executions."""
         chosen: list[_Stream] = []
         free_slots = total = 0
-        is_dealt = self._machine.level >= levels.LEVEL_5
-        most = STREAMS_AT_ONCE if is_dealt else COMMANDS_AT_ONCE
-        for stream in islice(self._admitted(group, now_s), most):
-            total += stream.limit
-            if chosen and min(total, wanted) > left:
-                return chosen, True
-            chosen.append(stream)
-            if (free_slots := free_slots + stream.free_slots if is_dealt else total) >= wanted:
+        is_shared = self._machine.level >= levels.LEVEL_5
+        most = STREAMS_AT_ONCE if is_shared else COMMANDS_AT_ONCE
+        for stream in self._admitted(group, now_s):
+            if len(chosen) == most or (chosen and min(total + stream.limit, wanted) > room.total):
+                room.is_full |= total < wanted
                 break
-        return chosen, len(chosen) == most and total < wanted
+            if not stream.uses_exchanges:
+                if room.unpaced <= 0:
+                    room.is_full = True
+                    continue
+                room.unpaced -= min(stream.limit, wanted)
+            chosen.append(stream)
+            total += stream.limit
+            free_slots += stream.free_slots if is_shared else stream.limit
+            if free_slots >= wanted:
+                break
+        return chosen
 
     def _admitted(self, group: _Group, now_s: float) -> Iterator[_Stream]:
         """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""

@@ -5,15 +5,24 @@ from collections import OrderedDict, deque
 # Each busy stream lengthens the exchange interval by this much. So a node gets about the same number of messages a
 # second from a fleet of any size, and each message carries more executions as the fleet grows.
 INTERVAL_PER_STREAM_S = 0.0006
-LONGEST_INTERVAL_S = 1.0
+LONGEST_INTERVAL_S = 2.0
+# Delays stretch the interval further. It doubles at this delay, by a moving average with this weight.
+_DOUBLING_S = 0.3
+_ROUND_WEIGHT = 0.2
 # This many streams are served without any pacing.
 UNPACED_STREAMS = 8
-# A stream counts as busy for this long after its last lease or report. It exceeds the longest interval.
-BUSY_FOR_S = 1.5
+# Workers without exchanges know no interval, and send several messages for each execution. They are paced by their
+# leases instead: a round stops serving them after this many executions, or after one lease while the event loop lags.
+UNPACED_LIMIT = 128
+_LAGGING_S = 0.02
+# A stream counts as busy for one interval and this long after its last lease or report.
+BUSY_FOR_S = 1.0
 # A node is overloaded once every round has had this delay for OVERLOADED_AFTER_S. As in CoDel, the shortest delay
 # counts, because that tells a standing queue from a burst.
 OVERLOADED_DELAY_S = 0.2
 OVERLOADED_AFTER_S = 3.0
+# This interval counts like that delay, because it is longer than a worker's prefetch may last.
+OVERLOADED_INTERVAL_MS = 1_000
 # A delay is remembered for this long, and so is an overload.
 REMEMBERED_S = 3.0
 # A node cannot see how long messages wait in its connections, so workers get this multiple of its delay as grace.
@@ -37,6 +46,8 @@ class Load:
         self.interval_ms = 0
         # How long the core thread's latest calls waited for the event loop. The event loop sets it.
         self.loop_lag_s = 0.0
+        # The moving average of the delay, without the lease waits of workers that use no exchanges.
+        self._mean_delay_s = 0.0
         # When each busy stream was last active, by its id, oldest first.
         self._busy_s: OrderedDict[int, float] = OrderedDict()
         # (end, delay) of those recent rounds whose delay no later round has reached. So the first has the longest.
@@ -50,18 +61,21 @@ class Load:
         self._busy_s.move_to_end(stream_id)
 
     def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
-        while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S:
+        while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
-        interval_s = min((len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S, LONGEST_INTERVAL_S)
-        self.interval_ms = max(int(interval_s * 1000), int(has_backlog))
+        interval_s = (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * (1 + self._mean_delay_s / _DOUBLING_S)
+        self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))
 
-    def round_ended(self, waited_s: float, now_s: float) -> None:
-        """Records a round's delay. `waited_s` lacks the waits for the event loop, one in each direction."""
-        delay_s = waited_s + 2 * self.loop_lag_s
+    def round_ended(self, waited_s: float, paced_waited_s: float, now_s: float) -> None:
+        """Records the longest wait in a round: of any worker, and of those that an interval can slow down."""
+        # Messages also wait for the event loop, once in each direction.
+        lag_s = 2 * self.loop_lag_s
+        delay_s = waited_s + lag_s
+        self._mean_delay_s += (paced_waited_s + lag_s - self._mean_delay_s) * _ROUND_WEIGHT
         while self._peaks and self._peaks[-1][1] <= delay_s:
             self._peaks.pop()
         self._peaks.append((now_s, delay_s))
-        if delay_s < OVERLOADED_DELAY_S:
+        if delay_s < OVERLOADED_DELAY_S and self.interval_ms < OVERLOADED_INTERVAL_MS:
             self._slow_s = None
         elif self._slow_s is None or now_s - delay_s > self._slow_s[1] + OVERLOADED_DELAY_S:
             # No worker has waited for a while before this round, so there was no standing queue.
@@ -70,6 +84,11 @@ class Load:
             self._slow_s = self._slow_s[0], now_s
             if now_s - self._slow_s[0] >= OVERLOADED_AFTER_S:
                 self._overloaded_until_s = now_s + REMEMBERED_S
+
+    @property
+    def unpaced_limit(self) -> int:
+        """The most executions that the next round leases to workers without exchanges."""
+        return 1 if self.loop_lag_s > _LAGGING_S else UNPACED_LIMIT
 
     def delay_ms(self, now_s: float) -> int:
         """Returns the longest delay of the recent rounds."""

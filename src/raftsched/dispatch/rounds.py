@@ -36,8 +36,10 @@ HEARTBEAT_GAP_FRACTION = 0.02
 
 @dataclass(slots=True, eq=False)
 class _Round:
-    # The time since which a worker has waited for this round, and the number of its commands that lack a result.
+    # The time since which any worker, and one that uses exchanges, has waited for this round.
     wanted_s: float
+    paced_wanted_s: float
+    # The number of its commands that lack a result.
     unfinished: int
     has_leases: bool
     # The callbacks of the other commands. They run when the round ends, so that each worker gets a single message.
@@ -92,7 +94,7 @@ class Rounds:
         if (wait_s := self._began_s + self._gap_s() - now_s) > 0:
             return wait_s
         is_leasing = any(one.has_leases for one in self._in_flight)
-        leases = [] if is_leasing else self.planner.plan()
+        leases = [] if is_leasing else self.planner.plan(self.load.unpaced_limit)
         due_s = self._began_s + self._heartbeat_gap_s() if self._waiting else math.inf
         if leases or min(due_s, self._waiting_since_s) <= now_s:
             self._begin(leases, now_s)
@@ -140,7 +142,8 @@ class Rounds:
             for merged in merge(operation, waiting[operation], lambda one: self._submit(*one, timeout_s=TIMEOUT_S))
         ]
         wanted_s = min(self._waiting_since_s, self.planner.wanted_s if leases else now_s)
-        begun = _Round(wanted_s, len(proposals) + len(leases), bool(leases))
+        paced_wanted_s = self.planner.paced_wanted_s if leases else now_s
+        begun = _Round(wanted_s, paced_wanted_s, len(proposals) + len(leases), bool(leases))
         self._in_flight.append(begun)
         self._began_s, self._waiting_since_s = now_s, math.inf
         for command, ops, on_result in proposals + leases:
@@ -158,4 +161,4 @@ class Rounds:
         now_s = self._clock.monotonic()
         self.load.set_interval(now_s, has_backlog=self.planner.has_backlog())
         if own.is_measured:
-            self.load.round_ended(now_s - own.wanted_s, now_s)
+            self.load.round_ended(now_s - own.wanted_s, now_s - own.paced_wanted_s, now_s)

@@ -235,7 +235,8 @@ class WorkerStream:
         settings = self._settings
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
         self._known_kinds = {} if hello.uses_exchanges else None
-        self._core.post(lambda: self._core.rounds.planner.open(self._id, session, queues, self._on_leased, handlers))
+        add = partial(self._core.rounds.planner.open, uses_exchanges=hello.uses_exchanges)
+        self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
         self._core.post(self._limit_size)
         welcome = worker_pb2.Welcome(
             session=session,

@@ -12,7 +12,7 @@ COMMENTS = {
     'raftsched.v1.WorkerExchange.messages': '1–1,000 messages, each with the meaning and the limits that it has alone. None may be a Hello or an exchange.',
     'raftsched.v1.NodeExchange': 'Everything that a node has to say, in one message: usually confirmations, a renewal and a lease.',
     'raftsched.v1.NodeExchange.messages': 'Handle them in order. None is a Welcome or an exchange.',
-    'raftsched.v1.NodeExchange.interval_ms': "The exchange interval: the time that the worker should leave between two exchanges on this stream, until a later message changes it. It grows with the node's load, up to 1,000. It is 0 only while the node has little to do.",
+    'raftsched.v1.NodeExchange.interval_ms': "The exchange interval: the time that the worker should leave between two exchanges on this stream, until a later message changes it. It grows with the node's load, up to 2,000. It is 0 only while the node has little to do.",
     'raftsched.v1.Hello.worker': "The worker's name, which is shown to operators; 1–200 characters.",
     'raftsched.v1.Hello.session': '0 opens a new session. Any other value joins the session that another stream of this worker opened.',
     'raftsched.v1.Hello.queues': '1–64 queues.',

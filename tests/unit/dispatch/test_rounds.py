@@ -26,10 +26,10 @@ class Setup:
         self.rounds = Rounds(machine=node.machine, submit=self.submitted, clock=self.clock, session_ttl_ms=10_000)
         self.granted: list[Leased] = []
 
-    def connect(self, workers: int, credit: int) -> None:
+    def connect(self, workers: int, credit: int, *, uses_exchanges: bool = True) -> None:
         for _ in range(workers):
             session = self.node.open_session()
-            self.rounds.planner.open(session, session, [QUEUE], self.granted.append)
+            self.rounds.planner.open(session, session, [QUEUE], self.granted.append, uses_exchanges=uses_exchanges)
             self.rounds.planner.credit(session, credit)
 
     def add(self, command: Command, ops: int = 1) -> list[Result]:
@@ -172,25 +172,49 @@ def test_the_heartbeats_of_a_fleet_wait_for_each_other_but_work_does_not(setup: 
     assert setup.submitted.kinds() == ["ack", "renew"]
 
 
-@pytest.mark.parametrize(("streams", "interval_ms"), [(2, 1), (500, 295), (5_000, 1_000)])
+@pytest.mark.parametrize(("streams", "interval_ms"), [(2, 1), (500, 295), (5_000, 2_000)])
 def test_the_exchange_interval_follows_the_number_of_busy_streams(streams: int, interval_ms: int) -> None:
     load = Load()
     for stream in range(streams):
         load.note_busy(stream, 0.0)
     load.set_interval(1.0, has_backlog=True)
     assert load.interval_ms == interval_ms
-    load.set_interval(2.0, has_backlog=False)
+    load.set_interval(3.1, has_backlog=False)
     assert load.interval_ms == 0
 
 
 @pytest.mark.parametrize(
-    ("delays_s", "apart_s", "is_overloaded"), [([0.3], 0.25, True), ([0.9, 0.9, 0.01], 0.25, False), ([0.3], 1, False)]
+    ("delays_s", "apart_s", "is_overloaded"),
+    [([0.375], 0.25, True), ([0.875, 0.875, 0.01], 0.25, False), ([0.375], 1, False)],
 )
 def test_only_a_standing_queue_is_an_overload(delays_s: list[float], apart_s: float, is_overloaded: bool) -> None:
     load, now_s = Load(), 0.0
     while now_s < 2 * OVERLOADED_AFTER_S:
         for delay_s in delays_s:
             now_s += apart_s
-            load.round_ended(delay_s, now_s)
+            load.round_ended(delay_s, delay_s, now_s)
     assert (load.is_overloaded(now_s), load.delay_ms(now_s)) == (is_overloaded, max(delays_s) * 1000)
     assert (load.is_overloaded(now_s + REMEMBERED_S), load.delay_ms(now_s + REMEMBERED_S + 1)) == (False, 0)
+
+
+def test_slow_rounds_stretch_the_interval_and_a_long_interval_is_an_overload() -> None:
+    load = Load()
+    for number in range(50):
+        for stream in range(1_508):
+            load.note_busy(stream, number / 10)
+        load.set_interval(number / 10, has_backlog=True)
+        load.round_ended(0.1, 0.1, (number + 1) / 10)
+    assert (load.interval_ms, load.is_overloaded(5.0)) == (1_199, True)
+
+
+@pytest.mark.parametrize(("lag_s", "served"), [(0.0, 8), (0.1, 1)])
+def test_workers_without_exchanges_are_paced_by_their_leases(setup: Setup, lag_s: float, served: int) -> None:
+    setup.node.create(1_000)
+    setup.node.fire()
+    setup.connect(20, 16, uses_exchanges=False)
+    setup.connect(2, 16)
+    setup.rounds.load.loop_lag_s = lag_s
+    setup.run()
+    assert [leased.session for leased in setup.granted] == [*range(1, served + 1), 21, 22]
+    setup.run()
+    assert setup.granted[-1].session == 2 * served
