@@ -21,7 +21,7 @@ func TestRoutinePartsWaitForTheIntervalAndTheConfirm(t *testing.T) {
 	equal(t, len(sent(st)), 0)
 	s.step(now + 2*st.interval)
 	parts := sent(st)
-	equal(t, parts[2].GetCredit().Total, 5)
+	equal(t, parts[2].GetCredit().Total-uint64(parts[2].GetCredit().Prefetch), 5)
 
 	s.onReturn(s.take(false), encoded{}, nil)
 	equal(t, s.wakeAt >= now+3*st.interval, true)

@@ -46,13 +46,15 @@ func (s *session) checkStreams(now time.Duration) {
 		for len(st.unconfirmed) > 0 && s.reached(st.unconfirmed[0].sent+confirmTimeout, now) {
 			s.requeueReports(st, 0)
 		}
-		if len(st.unconfirmed) > 0 && s.reached(st.unconfirmed[0].sent+probeAfter, now) {
+		if len(st.unconfirmed) > 0 && s.reached(st.unconfirmed[0].sent+probeAfter+st.interval, now) {
 			s.probe(st, now)
 		}
 	}
-	interval := s.heartbeatInterval
-	if s.renewed < s.lastHeartbeat.sequence {
-		interval /= 2
+	// Counting from the renewal makes the workers that one round has renewed return together (rule W25).
+	interval := s.heartbeatInterval + min(s.renewalTime, s.heartbeatInterval/10)
+	if home := s.home(); home != nil && s.renewed < s.lastHeartbeat.sequence {
+		// A busy node is slow to respond, and early heartbeats would make it busier still.
+		interval = min(s.heartbeatInterval, s.heartbeatInterval/2+home.interval)
 	}
 	if st := s.streamAfter(s.heartbeatOver); st != nil && s.reached(s.lastHeartbeat.sent+interval, now) {
 		s.heartbeatOver = st

@@ -9,7 +9,7 @@ const (
 	// The averages cover at most this many handlers, whose weight halves in each halfLife.
 	maxSamples = 1024
 	halfLife   = 2 * time.Second
-	// Up to this number of recent handlers is no evidence for a prefetch.
+	// Only the recent handlers beyond this number let the prefetch grow faster than their count.
 	minSamples = 4
 	// The prefetch covers at least this much time, because a lease costs much more than a short handler.
 	minCover         = 100 * time.Millisecond
@@ -58,8 +58,8 @@ func (h *handlerStats) prefetch(slots int, cover, wait time.Duration) (wanted, t
 		0.75*expected,
 		// Handlers of equal length may all return together, so only whole handler times count.
 		float64(slots)*math.Floor(0.9*wait.Seconds()/mean),
-		// Handlers of varying length need a margin, here of three standard deviations.
-		expected-3*math.Sqrt(expected*variation),
+		// Handlers of varying length need a margin of three standard deviations: n + 3√(n × variation) = expected.
+		expected+4.5*variation-3*math.Sqrt(variation*(expected+2.25*variation)),
 		maxPrefetchBytes/max(h.payloadBytes, 1),
 		maxPrefetch,
 	))
@@ -67,10 +67,10 @@ func (h *handlerStats) prefetch(slots int, cover, wait time.Duration) (wanted, t
 	return wanted, max(2*wanted, int(min(limit, rampUp(2*h.samples))))
 }
 
-// rampUp bounds the prefetch by the evidence for it: 8 handlers allow 4 executions, and 100 allow about 2,300.
+// rampUp bounds the prefetch by the evidence for it: 8 handlers allow 8 executions, and 100 allow about 2,300.
 func rampUp(samples float64) float64 {
 	evidence := max(samples-minSamples, 0)
-	return evidence * evidence / 4
+	return max(samples, evidence*evidence/4)
 }
 
 func (h *handlerStats) stallTime() time.Duration {

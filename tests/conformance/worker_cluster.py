@@ -72,7 +72,7 @@ class WorkerCluster(ScriptedCluster):
         """Whether a new worker has divided its credit by rule W46. Until then, credit moves as streams connect."""
         others = [one for one in self.connections if one is not self.home]
         total = sum(one.credit for one in self.connections)
-        return total >= SLOTS and all(one.credit == int(one.uses_exchanges) for one in others)
+        return total == SLOTS and all(one.credit == int(one.uses_exchanges) for one in others)
 
     def with_credit(self) -> Connection:
         """Returns the home, and stops all other nodes from leasing."""

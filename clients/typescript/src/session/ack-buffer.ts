@@ -86,7 +86,7 @@ export class AckBuffer {
   }
 
   isSlow(stream: Stream): boolean {
-    return this.#sentOver(stream).some(({ sentMs }) => nowMs() - sentMs >= CONFIRM_WAIT_MS);
+    return this.#sentOver(stream).some(({ sentMs }) => nowMs() - sentMs >= CONFIRM_WAIT_MS + stream.intervalMs);
   }
 
   /** Returns the time from which outcomes, notes, Started and more credit may be sent on the stream (rule W45). */

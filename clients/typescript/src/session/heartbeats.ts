@@ -42,7 +42,11 @@ export class Heartbeats {
     }
     const next = streamAfter(streams, this.#lastOver);
     const isUnconfirmed = this.#renewed < this.#last.sequence;
-    if (next && now - this.#last.sentMs >= heartbeatIntervalMs / (isUnconfirmed ? 2 : 1)) this.add(next);
+    // A busy node is slow to respond, and early heartbeats would make it busier still.
+    const retryMs = Math.min(heartbeatIntervalMs, heartbeatIntervalMs / 2 + (this.#lastOver?.intervalMs ?? 0));
+    // Counting from the renewal makes the workers that one round has renewed return together.
+    const regularMs = heartbeatIntervalMs + Math.min(this.#renewalMs, heartbeatIntervalMs / 10);
+    if (next && now - this.#last.sentMs >= (isUnconfirmed ? retryMs : regularMs)) this.add(next);
   }
 
   /** Adds a heartbeat that would otherwise need an exchange of its own before the stream's next routine one. */

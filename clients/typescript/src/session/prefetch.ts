@@ -5,7 +5,7 @@ import { nowMs } from "./clock.js";
 /** The averages cover at most this many handlers, whose weight halves in each half-life. */
 const MAX_SAMPLES = 1_024;
 const HALF_LIFE_MS = 2_000;
-/** Up to this number of recent handlers is no evidence for a prefetch. */
+/** Only the recent handlers beyond this number let the prefetch grow faster than their count. */
 const MIN_SAMPLES = 4;
 /** The prefetch covers at least this much time, because a lease costs much more than a short handler. */
 const MIN_COVER_MS = 100;
@@ -82,8 +82,8 @@ export class Prefetch {
       0.75 * expected - (slots - parallel),
       // Handlers of equal length may all end together, so only whole handler times count.
       slots * Math.floor((0.9 * this.#waitMs) / meanMs),
-      // Handlers of varying length need a margin, here of three standard deviations.
-      expected - 3 * Math.sqrt(expected * variation),
+      // Handlers of varying length need a margin of three standard deviations: n + 3√(n × variation) = expected.
+      expected + 4.5 * variation - 3 * Math.sqrt(variation * (expected + 2.25 * variation)),
       MAX_PREFETCH_BYTES / Math.max(this.#meanBytes, 1),
       MAX_PREFETCH,
     );
@@ -93,7 +93,7 @@ export class Prefetch {
   }
 }
 
-/** Bounds the prefetch by the evidence for it: 8 handlers allow 4 executions, and 100 allow about 2,300. */
+/** Bounds the prefetch by the evidence for it: 8 handlers allow 8 executions, and 100 allow about 2,300. */
 function rampUp(samples: number): number {
-  return Math.max(samples - MIN_SAMPLES, 0) ** 2 / 4;
+  return Math.max(samples, Math.max(samples - MIN_SAMPLES, 0) ** 2 / 4);
 }

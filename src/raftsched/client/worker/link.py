@@ -535,7 +535,7 @@ class Link:
             now_s = time.monotonic()
             if now_s >= session.stop_at_s:
                 session.lapse()
-            if now_s >= session.heartbeat_due_s():
+            if now_s >= session.heartbeat_due_s(self._home.pace.interval_s if self._home else 0.0):
                 self._send_heartbeat(session)
             session.ack_buffer.resend_overdue()
             self._probe_slow_streams(session, now_s)
@@ -545,8 +545,9 @@ class Link:
                 # The target has dropped far below the unused credit, which was granted during a burst that is now over.
                 self._withdraw_credit()
             self._plan_exchange()
-            # Without a usable stream the heartbeat stays overdue. The lower bound prevents a busy loop then.
-            wait_s = max(session.heartbeat_due_s() - now_s, session.heartbeat_timeout_s / 4)
+            # Without a usable stream the heartbeat stays overdue. That must not cause a busy loop.
+            if (wait_s := session.heartbeat_due_s() - now_s) <= 0:
+                wait_s = session.heartbeat_timeout_s / 4
             if not session.lapsed:
                 wait_s = min(wait_s, session.stop_at_s - now_s)
             await asyncio.sleep(max(min(wait_s, session.heartbeat_timeout_s), _MIN_SLEEP_S))
@@ -588,7 +589,9 @@ class Link:
         If that heartbeat gets no response either, the next one is due early and goes to another node.
         """
         for stream in self._streams:
-            slow = session.ack_buffer.has_unconfirmed_on(stream, now_s - session.heartbeat_timeout_s)
+            slow = session.ack_buffer.has_unconfirmed_on(
+                stream, now_s - session.heartbeat_timeout_s - stream.pace.interval_s
+            )
             if slow and stream.usable and stream.heartbeat_pending_since_s is None:
                 self._send_heartbeat_on(session, stream)
 

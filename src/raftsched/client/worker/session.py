@@ -103,6 +103,9 @@ class Session:
         # When the newest heartbeat was sent; and the send times of the unacknowledged heartbeats, by sequence number.
         self._heartbeat_s = opened_s
         self._heartbeats: dict[int, float] = {}
+        # How long the latest renewal took, up to a tenth of the interval. The next heartbeat is this much later, so the
+        # workers that one round of the node has renewed return together (rule W25).
+        self._renewal_s = 0.0
         # Executions that were cancelled before their lease arrived, by fencing token. The lease may still arrive on
         # another stream, and these executions are then dropped.
         self._cancelled_early: dict[int, set[int]] = {}
@@ -138,10 +141,13 @@ class Session:
         """The value of `Goodbye.all_reported`; see worker.proto."""
         return not self._has_abandoned and not self._leases.tokens()
 
-    def heartbeat_due_s(self) -> float:
-        """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged."""
-        wait_s = self.heartbeat_timeout_s if self._heartbeats else self.heartbeat_interval_s
-        return self._heartbeat_s + wait_s
+    def heartbeat_due_s(self, exchange_interval_s: float = 0.0) -> float:
+        """Returns when the next heartbeat is due. That is sooner while a heartbeat is unacknowledged.
+
+        A busy node is slow to respond, and early heartbeats would make it busier still. So its interval is added.
+        """
+        retry_s = min(self.heartbeat_timeout_s + exchange_interval_s, self.heartbeat_interval_s)
+        return self._heartbeat_s + (retry_s if self._heartbeats else self.heartbeat_interval_s + self._renewal_s)
 
     def heartbeat(self, route: Route, *, draining: bool = False) -> None:
         """Sends a heartbeat that lists the fencing tokens of all current leases."""
@@ -165,6 +171,7 @@ class Session:
         for older in [number for number in self._heartbeats if number <= sequence]:
             del self._heartbeats[older]
         self.renewed_s = max(self.renewed_s, sent_s)
+        self._renewal_s = min(time.monotonic() - sent_s, self.heartbeat_interval_s / 10)
         self._unconfirmed_releases = [
             entry for entry in self._unconfirmed_releases if entry[0] is not route or entry[1] >= sequence
         ]
