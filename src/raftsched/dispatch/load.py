@@ -18,7 +18,7 @@ _LAGGING_S = 0.02
 # A stream counts as busy for one interval and this long after its last lease or report.
 BUSY_FOR_S = 1.0
 # A node is overloaded once every round has had this delay for OVERLOADED_AFTER_S. As in CoDel, the shortest delay
-# counts, because that tells a standing queue from a burst.
+# counts, because that distinguishes a standing queue from a burst.
 OVERLOADED_DELAY_S = 0.2
 OVERLOADED_AFTER_S = 3.0
 # This interval counts like that delay, because it is longer than a worker's prefetch may last.
@@ -63,7 +63,9 @@ class Load:
     def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
-        interval_s = (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * (1 + self._mean_delay_s / _DOUBLING_S)
+        interval_s = (
+            (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * (1 + self._mean_delay_s / _DOUBLING_S)
+        )
         self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))
 
     def round_ended(self, waited_s: float, paced_waited_s: float, now_s: float) -> None:

@@ -32,7 +32,7 @@ MAX_MERGED_BYTES = 1 << 20
 def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[Proposal], None]) -> Iterator[Proposal]:
     """Yields the merged commands for one operation.
 
-    `propose_alone` is called for each original whose own result cannot be told from the merged one.
+    `propose_alone` is called for each original whose own result cannot be derived from the merged one.
     """
     alike: dict[tuple[int, int], list[Proposal]] = {}
     for one in waiting:

@@ -30,7 +30,7 @@ from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
-from raftsched.state.scheduler.dealing import deal
+from raftsched.state.scheduler.allocation import allocate
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.selection import Selection
 from raftsched.store import arrays, rows
@@ -139,22 +139,22 @@ class _Leasing:
     def _take(
         self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int
     ) -> tuple[Selection, Measured, Ints] | None:
-        """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and deals them out."""
+        """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
         context = self._context
         handlers = context.worker_groups.handlers_of(shares[0].session)
 
-        def dealt(ids: Ints) -> tuple[Measured, Ints]:
+        def allocated(ids: Ints) -> tuple[Measured, Ints]:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
-            return measured, deal(shares, measured.sizes[: measured.fitting])
+            return measured, allocate(shares, measured.sizes[: measured.fitting])
 
         while (selection := ready.select(self._queues, limit, handlers)).parts:
-            measured, owners = dealt(selection.ids())
+            measured, owners = allocated(selection.ids())
             if len(owners) == len(measured.found):
                 ready.take(selection)
                 return selection, measured, owners
             # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of
             # it. Cutting it off would make the tenant with the newest executions wait until all others had none left.
-            by_turn, fitting = dealt(selection.ids_by_turn())
+            by_turn, fitting = allocated(selection.ids_by_turn())
             # What fits into several shares depends on the order, so all executions may fit in this one.
             limit = len(fitting) if len(fitting) < len(by_turn.found) else len(owners)
             ready.put_back(selection, by_turn.found["profile"])

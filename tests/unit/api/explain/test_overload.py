@@ -59,7 +59,7 @@ async def test_why_does_not_blame_the_node_for_other_waits(harness: Harness, ove
     await why(harness, await harness.ready(queue="unserved"), "NO_WORKER")
 
 
-@pytest.mark.parametrize("leased", [1, 14], ids=["starved", "prefetching"])
+@pytest.mark.parametrize("leased", [1, 14], ids=["idle", "prefetching"])
 async def test_demand_counts_the_slots_of_each_worker_once(harness: Harness, overload: Overload, leased: int) -> None:
     core, queues = harness.core, ("default", "mail")
     await harness.client.create_many([JobSpec("h")] * 50)

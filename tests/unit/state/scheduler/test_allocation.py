@@ -4,12 +4,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.internal.v1.command_pb2 import LeaseShare
-from raftsched.state.scheduler.dealing import deal
+from raftsched.state.scheduler.allocation import allocate
 from raftsched.store import arrays
 
 
 def allocated(sizes: list[int], *shares: LeaseShare) -> list[int]:
-    return deal(shares, arrays.ints(sizes)).tolist()
+    return allocate(shares, arrays.ints(sizes)).tolist()
 
 
 def test_shares_get_one_execution_each_in_turn() -> None:

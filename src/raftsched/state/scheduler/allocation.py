@@ -1,4 +1,4 @@
-"""Deals the executions of one selection out to several sessions, like cards.
+"""Allocates the executions of one selection to several sessions.
 
 Each session's *share* says how many executions it accepts, and how many of those it would only prefetch. The shares get
 one execution each in turn, first for their free slots and then for their prefetch. So no execution waits in one worker
@@ -14,7 +14,7 @@ from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 
 
-def deal(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
+def allocate(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
     """Returns the position in `shares` that gets each execution, given the executions' sizes in bytes.
 
     The shares' limits must add up to at least the number of executions. The result is shorter than `sizes` if their
@@ -25,9 +25,9 @@ def deal(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
     limits_bytes = [share.bytes_limit or total_bytes for share in shares]
     if total_bytes <= min(limits_bytes):
         return owners
-    dealt_bytes = np.zeros(len(shares), np.int64)
-    np.add.at(dealt_bytes, owners, sizes)
-    if arrays.all_true(dealt_bytes <= arrays.ints(limits_bytes)):
+    used_bytes = np.zeros(len(shares), np.int64)
+    np.add.at(used_bytes, owners, sizes)
+    if arrays.all_true(used_bytes <= arrays.ints(limits_bytes)):
         return owners
     return arrays.ints(_skipping_full(turns.tolist(), sizes.tolist(), limits_bytes))
 
@@ -45,13 +45,13 @@ def _turns(shares: Sequence[LeaseShare], most: int) -> Ints:
 
 
 def _skipping_full(turns: list[int], sizes: list[int], limits_bytes: list[int]) -> list[int]:
-    """Deals one execution at a time. A share loses its turn if that execution does not fit, unless it is its first."""
+    """Allocates one execution at a time. A share loses its turn if that one does not fit, unless it is its first."""
     owners: list[int] = []
-    dealt_bytes: dict[int, int] = {}
+    used_bytes: dict[int, int] = {}
     for owner in turns:
         size = sizes[len(owners)]
-        if owner not in dealt_bytes or dealt_bytes[owner] + size <= limits_bytes[owner]:
-            dealt_bytes[owner] = dealt_bytes.get(owner, 0) + size
+        if owner not in used_bytes or used_bytes[owner] + size <= limits_bytes[owner]:
+            used_bytes[owner] = used_bytes.get(owner, 0) + size
             owners.append(owner)
             if len(owners) == len(sizes):
                 break
