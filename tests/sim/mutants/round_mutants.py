@@ -22,7 +22,7 @@ def serves_each_worker_alone() -> Iterator[None]:
 
     with (
         mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
-        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=lambda _, group, *__: ([*group.available], False)),
+        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=lambda _, group, *__: [*group.available]),
     ):
         yield
 
