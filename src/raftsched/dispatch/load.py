@@ -63,9 +63,8 @@ class Load:
     def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
-        interval_s = (
-            (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * (1 + self._mean_delay_s / _DOUBLING_S)
-        )
+        stretch = 1 + self._mean_delay_s / _DOUBLING_S
+        interval_s = (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * stretch
         self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))
 
     def round_ended(self, waited_s: float, paced_waited_s: float, now_s: float) -> None:

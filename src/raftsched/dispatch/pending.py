@@ -17,6 +17,9 @@ MAX_PENDING = 20_000
 # This is longer than a command takes to commit under load, so retries are rare. It is shorter than an election, so a
 # command that was lost on its way to the leader is retried before users notice.
 REPROPOSE_AFTER_S = 1.0
+# The command may be in an entry that this node has yet to apply, and a copy would put the node further behind. So a
+# retry also waits until the log is applied as far as it reached then. That is checked this often.
+RECHECK_S = 0.1
 
 OnResult = Callable[[Result], None]
 Propose = Callable[[bytes, int], None]
@@ -36,6 +39,8 @@ class _Waiter:
     deadline_s: float
     retry_s: float
     proposed: bool
+    # The log's last index when the next retry came due; None until then.
+    retry_index: int | None = None
 
 
 class PendingTable:
@@ -47,7 +52,16 @@ class PendingTable:
     Invariants: each waiter's callback is called exactly once, and each waiter has at least one item in `_alarms`.
     """
 
-    def __init__(self, *, node_id: int, first_request: int, propose: Propose) -> None:
+    def __init__(
+        self,
+        *,
+        node_id: int,
+        first_request: int,
+        propose: Propose,
+        log_position: Callable[[], tuple[int, int]] = lambda: (0, 0),
+    ) -> None:
+        """`log_position` returns the applied index and the log's last index."""
+        self._log_position = log_position
         self._node_id = node_id
         self._first_request = first_request
         self._next_request = first_request
@@ -111,7 +125,7 @@ class PendingTable:
                 error = OutcomeUnknown() if waiter.proposed else NoQuorum()
                 self.resolve(request, Rejected(error))
             elif waiter.retry_s <= now_s:
-                self._try_propose(request, waiter, now_s)
+                self._retry(request, waiter, now_s)
         return None
 
     def propose_all_again(self, now_s: float) -> None:
@@ -127,6 +141,14 @@ class PendingTable:
         for request, waiter in list(self._waiters.items()):
             self.resolve(request, Rejected(OutcomeUnknown() if waiter.proposed else error))
 
+    def _retry(self, request: int, waiter: _Waiter, now_s: float) -> None:
+        applied_index, last_index = self._log_position()
+        waiter.retry_index = min(waiter.retry_index or last_index, last_index)
+        if applied_index >= waiter.retry_index:
+            self._try_propose(request, waiter, now_s)
+        else:
+            self._set_alarm(request, waiter, now_s + RECHECK_S)
+
     def _try_propose(self, request: int, waiter: _Waiter, now_s: float) -> None:
         try:
             self._propose(waiter.data, waiter.ops)
@@ -138,5 +160,9 @@ class PendingTable:
             if not waiter.proposed:
                 self.resolve(request, Rejected(error))
                 return
-        waiter.retry_s = now_s + REPROPOSE_AFTER_S
+        waiter.retry_index = None
+        self._set_alarm(request, waiter, now_s + REPROPOSE_AFTER_S)
+
+    def _set_alarm(self, request: int, waiter: _Waiter, retry_s: float) -> None:
+        waiter.retry_s = retry_s
         heapq.heappush(self._alarms, (min(waiter.retry_s, waiter.deadline_s), request))

@@ -68,8 +68,8 @@ class Rounds:
         # When the first of them arrived that is no heartbeat; infinite if there is none.
         self._waiting_since_s = math.inf
         self._in_flight: list[_Round] = []
-        # When the latest round began.
-        self._began_s = -math.inf
+        # When the latest round began, and when `step` last ran.
+        self._began_s = self._stepped_s = -math.inf
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `step` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
@@ -83,13 +83,15 @@ class Rounds:
             # The restriction to one session would change nothing, and would keep the command from being merged.
             command.session = 0
         if operation != "renew":
-            self._waiting_since_s = min(self._waiting_since_s, self._clock.monotonic())
+            # Unless it has woken the core thread, the command may have been in its inbox since the last step.
+            arrived_s = self._clock.monotonic() if self.wakes_for_work else self._stepped_s
+            self._waiting_since_s = min(self._waiting_since_s, arrived_s)
         self._waiting.setdefault(operation, []).append(proposal)
         return True
 
     def step(self) -> float | None:
         """Begins a round if one is due. Returns the seconds until the next call, or None to wait for an entry."""
-        now_s = self._clock.monotonic()
+        now_s = self._stepped_s = self._clock.monotonic()
         self.wakes_for_work = self.wakes_for_heartbeats = False
         if (wait_s := self._began_s + self._gap_s() - now_s) > 0:
             return wait_s

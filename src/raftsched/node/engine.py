@@ -162,7 +162,12 @@ class Engine:
         # results must not match this process's requests. Starting from the current time could repeat numbers, since the
         # clock can be set back.
         first_request = 1 + environment.rng.getrandbits(REQUEST_BITS)
-        self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
+        self._pending = PendingTable(
+            node_id=config.node_id,
+            first_request=first_request,
+            propose=self.replica.propose,
+            log_position=lambda: (self.machine.applied_index, self.replica.last_log_index),
+        )
         self.rounds = Rounds(
             machine=self.machine, submit=self.submit, clock=self.clock, session_ttl_ms=config.session_ttl_ms
         )

@@ -132,3 +132,15 @@ def test_requests_from_before_a_restart_are_recognized(table: PendingTable) -> N
     for _ in range(2):
         table.submit(tick(), 1, lambda _result: None, now_s=0, timeout_s=1)
     assert [table.is_of_this_process(request) for request in (99, 100, 101, 102)] == [False, True, True, False]
+
+
+def test_a_retry_waits_until_the_entries_that_may_have_the_command_are_applied() -> None:
+    proposed: list[bytes] = []
+    positions = iter([(5, 8), (7, 10), (8, 12)])
+    table = PendingTable(
+        node_id=1, first_request=1, propose=lambda data, _ops: proposed.append(data), log_position=positions.__next__
+    )
+    table.submit(command_pb2.Command(), 1, lambda _result: None, now_s=0.0, timeout_s=60.0)
+    for now_s, copies in ((1.0, 1), (2.0, 1), (3.0, 2)):
+        table.step(now_s)
+        assert len(proposed) == copies
