@@ -1,4 +1,4 @@
-"""Logs the failed attempts that one worker stream reports, with a rate limit.
+"""Logs the failed attempts that a node's workers report, with a rate limit.
 
 At INFO, the first IN_FULL failures of each period get a line each, and one line summarizes the rest. At DEBUG, every
 failure gets a line.
@@ -19,7 +19,7 @@ _MAX_CLASSES = 20
 
 
 class FailureLog:
-    """The failures of one stream in the current period. It is used only on the event loop."""
+    """The failures in the current period. It is used only on the event loop."""
 
     def __init__(self) -> None:
         # How many more failures get their own line in this period.
@@ -28,7 +28,7 @@ class FailureLog:
         self._unlogged = 0
         # Those failures by error class, for up to _MAX_CLASSES classes.
         self._classes: Counter[str] = Counter()
-        # The log fields for the summary: the session, the worker, and the last error that got no line.
+        # The log fields for the summary: the last error that got no line, with its session and worker.
         self._fields: dict[str, object] = {}
         # Ends the period. It is None between periods, and the next failure starts it.
         self._timer: asyncio.TimerHandle | None = None

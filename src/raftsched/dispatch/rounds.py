@@ -27,7 +27,7 @@ LONGEST_WAIT_S = 0.25
 TIMEOUT_S = 5.0 - LONGEST_WAIT_S
 # Rounds begin at least this fraction of the exchange interval apart, up to the longest gap. Otherwise their fixed cost
 # would use up all the time that is left.
-GAP_FRACTION = 0.15
+GAP_FRACTION = 0.35
 LONGEST_GAP_S = 0.05
 # Heartbeats alone are in no hurry. For them, each stream adds this much to the gap, up to a part of the session's TTL.
 HEARTBEAT_GAP_PER_STREAM_S = 0.0005

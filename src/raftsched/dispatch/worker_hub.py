@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
+from raftsched.dispatch.failure_log import FailureLog
 from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
@@ -60,6 +61,7 @@ class WorkerHub:
     def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
         """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
         self._relay = relay
+        self.failure_log = FailureLog()
         # A stream holds this while it opens a session. Joining one needs no command, and is never delayed.
         self.admission = asyncio.Semaphore(OPENED_AT_ONCE)
         # By session: its streams to this node, oldest first. Invariant: no list is empty.
@@ -79,6 +81,8 @@ class WorkerHub:
             streams.remove(stream)
         if not streams:
             self._streams.pop(stream.session, None)
+        if not self._streams:
+            self.failure_log.end_period()
 
     @property
     def stream_count(self) -> int:

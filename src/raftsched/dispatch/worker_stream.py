@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ParamSpec, Protocol
 
-from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
@@ -167,7 +166,6 @@ class WorkerStream:
         # Whether `next_message` has reached the end of the stream.
         self._has_ended = False
         self._now_s = asyncio.get_running_loop().time
-        self._failure_log = FailureLog()
         self.worker = ""
         # The worker's grant if it is restricted to a namespace or to certain queues, and None otherwise.
         self._grant: Grant | None = None
@@ -302,7 +300,6 @@ class WorkerStream:
 
     def closed(self) -> None:
         """Cleans up after the connection has closed. The leases stay with the session."""
-        self._failure_log.end_period()
         if self.session:
             self._hub.remove(self)
             self._core.post(lambda: self._core.rounds.planner.close(self._id))
@@ -353,7 +350,7 @@ class WorkerStream:
             notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
             watched = message.fail.failures if message.fail.wants_dead_letters else ()
             self._submit_results(notes + fail_commands(message.fail, self._core.level), message.fail.sequence, watched)
-            self._failure_log.add(self.session, self.worker, message.fail.failures)
+            self._hub.failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
         elif kind == "started":

@@ -6,10 +6,11 @@ import pytest
 
 from raftsched.dispatch import failure_log
 from raftsched.dispatch.worker_messages import FAILED_AT_ONCE, fail_commands
+from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.model.errors import ProtocolViolation
 from raftsched.model.levels import LEVEL_2
 from raftsched.v1 import worker_pb2
-from tests.unit.dispatch.stream_support import Setup
+from tests.unit.dispatch.stream_support import SETTINGS, Setup
 
 
 def failed(count: int) -> worker_pb2.Fail:
@@ -23,8 +24,9 @@ async def test_the_log_sums_up_a_flood(caplog: pytest.LogCaptureFixture, monkeyp
     caplog.set_level(logging.INFO, failure_log.logger.name)
     setup = Setup()
     await setup.connect()
-    for _ in range(3):
-        await setup.stream.handle(worker_pb2.WorkerMessage(fail=failed(15)))
+    other = WorkerStream(setup.core, setup.hub, SETTINGS)
+    for stream in (setup.stream, other, setup.stream):
+        await stream.handle(worker_pb2.WorkerMessage(fail=failed(15)))
     setup.stream.closed()
     *shown, summary = [vars(record) for record in caplog.records if record.name == failure_log.logger.name]
     assert len(shown) == failure_log.IN_FULL
