@@ -319,19 +319,22 @@ class LeasePlanner:
                 lease = command_pb2.Lease(
                     session=one.session, queues=queues, limit=one.limit, payload_bytes_limit=one.bytes_limit
                 )
-                yield Proposal(command_pb2.Command(lease=lease), one.limit, partial(self._deliver, group, [one]))
+                yield Proposal(command_pb2.Command(lease=lease), one.limit, partial(self._deliver, group, [one], 1))
             return
         many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
         for one in streams:
             prefetch = one.limit - one.free_slots
             many.shares.add(session=one.session, limit=one.limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
-        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, streams))
+        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, streams, likely))
 
-    def _deliver(self, group: _Group, streams: Sequence[_Stream], result: Result) -> None:
+    def _deliver(self, group: _Group, streams: Sequence[_Stream], likely: int, result: Result) -> None:
         if leases := leases_in(result):
             group.served_s = self._clock.monotonic()
         else:
             group.emptied_s = self._clock.monotonic()
+        if 2 * sum(len(leased.executions) for leased in leases.values()) < likely:
+            # Far fewer were leasable than it seemed, so the other streams wait for a limit and not for this node.
+            self._full_since_s = math.inf
         undelivered = []
         for position, stream in enumerate(streams):
             leased = leases.get(position)

@@ -29,6 +29,8 @@ TIMEOUT_S = 5.0 - LONGEST_WAIT_S
 # would use up all the time that is left.
 GAP_FRACTION = 0.35
 LONGEST_GAP_S = 0.05
+# A gap gains nothing if few reports arrive in it. So it is at most this long for each report of the previous round.
+GAP_PER_REPORT_S = 0.002
 # Heartbeats alone are in no hurry. For them, each stream adds this much to the gap, up to a part of the session's TTL.
 HEARTBEAT_GAP_PER_STREAM_S = 0.0005
 HEARTBEAT_GAP_FRACTION = 0.02
@@ -70,6 +72,8 @@ class Rounds:
         self._in_flight: list[_Round] = []
         # When the latest round began, and when `step` last ran.
         self._began_s = self._stepped_s = -math.inf
+        # The number of commands that workers had sent for the latest round.
+        self._reports = 0
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `step` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
@@ -125,7 +129,9 @@ class Rounds:
 
     def _gap_s(self) -> float:
         """Returns the least time from the beginning of the latest round to the next."""
-        return LONGEST_WAIT_S if self._in_flight else min(self.load.interval_ms / 1000 * GAP_FRACTION, LONGEST_GAP_S)
+        if self._in_flight:
+            return LONGEST_WAIT_S
+        return min(self.load.interval_ms / 1000 * GAP_FRACTION, self._reports * GAP_PER_REPORT_S, LONGEST_GAP_S)
 
     def _heartbeat_gap_s(self) -> float:
         gap_s = (self.planner.stream_count - UNPACED_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
@@ -133,6 +139,7 @@ class Rounds:
 
     def _begin(self, leases: list[Proposal], now_s: float) -> None:
         waiting, self._waiting = self._waiting, {}
+        self._reports = sum(map(len, waiting.values()))
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
             for one in waiting["renew"]:

@@ -316,8 +316,17 @@ def test_a_round_is_bounded_and_those_left_out_come_next(level: int, credit: int
     first = setup.planner.plan()
     assert sum(len(one.command.lease_many.shares) or 1 for one in first) == served
     for proposal in first:
-        proposal.on_result(LeasedMany(dict.fromkeys(range(served), leased(1))))
+        proposal.on_result(LeasedMany(dict.fromkeys(range(served), leased(credit))))
     setup.clock.now_s += 0.5
     command = setup.planner.plan()[0].command
     assert (command.lease.session or command.lease_many.shares[0].session) == 2 + served
     assert setup.planner.wanted_s == began_s
+
+
+def test_streams_that_wait_for_a_limit_do_not_count_as_a_delay_of_the_node() -> None:
+    setup = fleet(100_000, [(16, 0)] * 500)
+    for _ in range(3):
+        setup.clock.now_s += 0.5
+        (proposal,) = setup.planner.plan()
+        proposal.on_result(LeasedMany({0: leased(1)}))
+        assert setup.planner.wanted_s == setup.clock.now_s
