@@ -97,7 +97,6 @@ def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -
 
 
 def test_a_worker_that_stops_amid_a_backlog_loses_none_of_its_prefetched_leases(cluster: Cluster) -> None:
-
     jobs = [recorded_job(f"quick-{index}") for index in range(BACKLOG)]
     for job in jobs:
         job.run_at.CopyFrom(timestamp(now_ms()))

@@ -44,8 +44,8 @@ def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
 def test_lone_jobs_are_fired_by_the_round_that_leases_them() -> None:
     plan, planned = LeasePlanner.plan, []
 
-    def recorded(planner: LeasePlanner) -> list[Proposal]:
-        planned.extend(proposals := plan(planner))
+    def recorded(planner: LeasePlanner, unpaced_limit: int) -> list[Proposal]:
+        planned.extend(proposals := plan(planner, unpaced_limit))
         return proposals
 
     with mock.patch.object(LeasePlanner, "plan", recorded):

@@ -6,6 +6,7 @@ executions.
 """
 
 import math
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -33,6 +34,9 @@ MAX_FREE_CREDIT = 10_000
 # wait applies while the group depends on a rate limit, for whose refills all nodes compete.
 EMPTY_WAIT_S = 0.005
 REFILL_WAIT_S = 0.05
+# A whole backlog counts as leasable as soon as its limit admits one execution. So after a lease that got less than it
+# asked for, a group expects only this multiple of what it got, and at least the minimum. Full leases raise that again.
+_GUESS_GROWTH, _LEAST_GUESS = 4, 16
 # How often each stream's group is checked against its session's handlers, which commands of other nodes can change.
 REVIEW_EVERY_S = 1.0
 
@@ -86,6 +90,8 @@ class _Group:
     first_queue: int = 0
     # The number of jobs for this group that are being created, and are due at once; see `expect`.
     expected: int = 0
+    # The most executions that its next lease is likely to get; see _GUESS_GROWTH.
+    guess: int = sys.maxsize
     # When the group last got executions, and when it last got none.
     served_s: float = -math.inf
     emptied_s: float = -math.inf
@@ -125,8 +131,10 @@ class LeasePlanner:
         self._reviewed = clock.monotonic(), machine.level
         # The time since which every plan has had to leave out streams for which executions were ready.
         self._full_since_s = math.inf
+        # How many executions the latest plan was likely to get, and how many it has got.
+        self._likely = self._granted = 0
         # Set by `plan`: since when any of its streams, and one that uses exchanges, has waited for a place in a round.
-        self.wanted_s = self.paced_wanted_s = math.inf
+        self.awaited_since_s = self.paced_since_s = math.inf
         # Also set by `plan`: when to plan again even if nothing changes.
         self.due_s = math.inf
 
@@ -213,29 +221,37 @@ class LeasePlanner:
         self.due_s = math.inf
         if self._is_stopped:
             return []
-        self.wanted_s = self.paced_wanted_s = now_s = self._clock.monotonic()
+        self.awaited_since_s = self.paced_since_s = now_s = self._clock.monotonic()
         self._review(now_s)
         proposals: list[Proposal] = []
         asked: list[_Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
         room, expected = _Room(LEASE_LIMIT, unpaced_limit), 0
-        for group in self._awake_groups():
+        if 2 * self._granted < self._likely:
+            # The streams that the previous plan left out have waited for a limit, and not for this node.
+            self._full_since_s = math.inf
+        groups = self._awake_groups()
+        with_free_slots = self._with_free_slots(groups) if len(groups) > 1 else {}
+        for group in groups:
             by_queue = {queue: self._leasable(group, queue, claimed.get(queue, 0), now_s) for queue in group.queues}
             coming, group.expected = group.expected, 0
-            if not (wanted := sum(by_queue.values()) + coming):
+            if not (wanted := min(sum(by_queue.values()) + coming, group.guess)):
                 continue
             if room.total <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
                 room.is_full = True
                 break
-            if streams := self._choose(group, wanted, room, now_s):
-                likely = min(wanted, sum(stream.limit for stream in streams))
-                self._note_waits(group, streams)
-                proposals += self._commands(group, streams, likely)
+            # Unless there is plenty, no group prefetches what another could start at once.
+            has_rival = any(other is not group for queue in group.queues for other in with_free_slots.get(queue, ()))
+            if shares := self._choose(group, wanted, room, now_s, may_prefetch=wanted > LEASE_LIMIT or not has_rival):
+                likely = min(wanted, sum(shares.values()))
+                self._note_waits(group, [*shares])
+                proposals += self._commands(group, shares, likely)
                 asked.append(group)
                 room.total -= likely
                 expected += coming
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
+        self._likely, self._granted = LEASE_LIMIT - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
         if expected:
@@ -245,9 +261,9 @@ class LeasePlanner:
         return proposals
 
     def _note_waits(self, group: _Group, streams: Sequence[_Stream]) -> None:
-        self.wanted_s = min(self.wanted_s, max(group.available[streams[0]], self._full_since_s))
+        self.awaited_since_s = min(self.awaited_since_s, max(group.available[streams[0]], self._full_since_s))
         if paced := next((stream for stream in streams if stream.uses_exchanges), None):
-            self.paced_wanted_s = min(self.paced_wanted_s, max(group.available[paced], self._full_since_s))
+            self.paced_since_s = min(self.paced_since_s, max(group.available[paced], self._full_since_s))
 
     def _awake_groups(self) -> list[_Group]:
         for queue in self._machine.take_filled_queues():
@@ -256,6 +272,15 @@ class LeasePlanner:
         awake = [one for one in self._awake if one.available and (one.expected or any(map(ready.get, one.queues)))]
         self._awake = dict.fromkeys(awake)
         return sorted(awake, key=attrgetter("served_s"))
+
+    def _with_free_slots(self, groups: Sequence[_Group]) -> dict[str, list[_Group]]:
+        """Returns, by queue, the groups that could start one of its executions at once."""
+        found: dict[str, list[_Group]] = {}
+        for group in groups:
+            for queue in group.queues:
+                if self._machine.leasable(queue, group.handlers) and any(one.free_slots for one in group.available):
+                    found.setdefault(queue, []).append(group)
+        return found
 
     def _leasable(self, group: _Group, queue: str, claimed: int, now_s: float) -> int:
         """Returns how many executions of a queue the group should ask for now."""
@@ -278,24 +303,28 @@ class LeasePlanner:
             self.due_s = min(self.due_s, due_s)
         return due_s <= now_s
 
-    def _choose(self, group: _Group, wanted: int, room: _Room, now_s: float) -> list[_Stream]:
-        """Returns the streams that have waited longest, until their free slots suffice for `wanted` executions."""
-        chosen: list[_Stream] = []
+    def _choose(
+        self, group: _Group, wanted: int, room: _Room, now_s: float, *, may_prefetch: bool
+    ) -> dict[_Stream, int]:
+        """Returns the limits of the streams that have waited longest, until their free slots suffice for `wanted`."""
+        chosen: dict[_Stream, int] = {}
         free_slots = total = 0
         is_shared = self._machine.level >= levels.LEVEL_5
         most = STREAMS_AT_ONCE if is_shared else COMMANDS_AT_ONCE
         for stream in self._admitted(group, now_s):
-            if len(chosen) == most or (chosen and min(total + stream.limit, wanted) > room.total):
+            if not (limit := stream.limit if may_prefetch else stream.free_slots):
+                continue
+            if len(chosen) == most or (chosen and min(total + limit, wanted) > room.total):
                 room.is_full |= total < wanted
                 break
             if not stream.uses_exchanges:
                 if room.unpaced <= 0:
                     room.is_full = True
                     continue
-                room.unpaced -= min(stream.limit, wanted)
-            chosen.append(stream)
-            total += stream.limit
-            free_slots += stream.free_slots if is_shared else stream.limit
+                room.unpaced -= min(limit, wanted)
+            chosen[stream] = limit
+            total += limit
+            free_slots += stream.free_slots if is_shared else limit
             if free_slots >= wanted:
                 break
         return chosen
@@ -310,31 +339,31 @@ class LeasePlanner:
             if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
                 yield stream
 
-    def _commands(self, group: _Group, streams: list[_Stream], likely: int) -> Iterator[Proposal]:
+    def _commands(self, group: _Group, shares: Mapping[_Stream, int], likely: int) -> Iterator[Proposal]:
         """Yields one LeaseMany, or below level 5 a Lease for each stream."""
         queues = group.queues[group.first_queue :] + group.queues[: group.first_queue]
         group.first_queue = (group.first_queue + 1) % len(queues)
         if self._machine.level < levels.LEVEL_5:
-            for one in streams:
+            for one, limit in shares.items():
                 lease = command_pb2.Lease(
-                    session=one.session, queues=queues, limit=one.limit, payload_bytes_limit=one.bytes_limit
+                    session=one.session, queues=queues, limit=limit, payload_bytes_limit=one.bytes_limit
                 )
-                yield Proposal(command_pb2.Command(lease=lease), one.limit, partial(self._deliver, group, [one], 1))
+                yield Proposal(command_pb2.Command(lease=lease), limit, partial(self._deliver, group, [one], limit))
             return
         many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
-        for one in streams:
-            prefetch = one.limit - one.free_slots
-            many.shares.add(session=one.session, limit=one.limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
-        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, streams, likely))
+        for one, limit in shares.items():
+            prefetch = limit - one.free_slots
+            many.shares.add(session=one.session, limit=limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
+        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
 
     def _deliver(self, group: _Group, streams: Sequence[_Stream], likely: int, result: Result) -> None:
         if leases := leases_in(result):
             group.served_s = self._clock.monotonic()
         else:
             group.emptied_s = self._clock.monotonic()
-        if 2 * sum(len(leased.executions) for leased in leases.values()) < likely:
-            # Far fewer were leasable than it seemed, so the other streams wait for a limit and not for this node.
-            self._full_since_s = math.inf
+        self._granted += (granted := sum(len(leased.executions) for leased in leases.values()))
+        basis = granted if granted < likely else max(granted, group.guess)
+        group.guess = max(_LEAST_GUESS, min(_GUESS_GROWTH * basis, sys.maxsize))
         undelivered = []
         for position, stream in enumerate(streams):
             leased = leases.get(position)

@@ -10,7 +10,7 @@ LONGEST_INTERVAL_S = 2.0
 _DOUBLING_S = 0.3
 _ROUND_WEIGHT = 0.2
 # This many streams are served without any pacing.
-UNPACED_STREAMS = 8
+FEW_STREAMS = 8
 # Workers without exchanges know no interval, and send several messages for each execution. They are paced by their
 # leases instead: a round stops serving them after this many executions, or after one lease while the event loop lags.
 UNPACED_LIMIT = 128
@@ -64,7 +64,8 @@ class Load:
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
         stretch = 1 + self._mean_delay_s / _DOUBLING_S
-        interval_s = (len(self._busy_s) - UNPACED_STREAMS) * INTERVAL_PER_STREAM_S * stretch
+        interval_s = (len(self._busy_s) - FEW_STREAMS) * INTERVAL_PER_STREAM_S * stretch
+        # An interval of 0 invites workers to spread their credit over all nodes, which suits only lone jobs.
         self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))
 
     def round_ended(self, waited_s: float, paced_waited_s: float, now_s: float) -> None:

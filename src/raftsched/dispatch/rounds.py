@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftsched.dispatch.lease_planner import LeasePlanner
-from raftsched.dispatch.load import UNPACED_STREAMS, Load, grace_ms
+from raftsched.dispatch.load import FEW_STREAMS, Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, merge
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.state.results import Rejected, Result
@@ -39,8 +39,8 @@ HEARTBEAT_GAP_FRACTION = 0.02
 @dataclass(slots=True, eq=False)
 class _Round:
     # The time since which any worker, and one that uses exchanges, has waited for this round.
-    wanted_s: float
-    paced_wanted_s: float
+    awaited_since_s: float
+    paced_since_s: float
     # The number of its commands that lack a result.
     unfinished: int
     has_leases: bool
@@ -124,8 +124,8 @@ class Rounds:
     def delay_ms(self) -> int:
         """Returns how far this node is behind with its workers, by its recent rounds and those in flight."""
         now_s = self._clock.monotonic()
-        wanted_s = min([one.wanted_s for one in self._in_flight if one.is_measured], default=now_s)
-        return max(self.load.delay_ms(now_s), int((now_s - wanted_s) * 1000))
+        awaited_since_s = min([one.awaited_since_s for one in self._in_flight if one.is_measured], default=now_s)
+        return max(self.load.delay_ms(now_s), int((now_s - awaited_since_s) * 1000))
 
     def _gap_s(self) -> float:
         """Returns the least time from the beginning of the latest round to the next."""
@@ -134,7 +134,7 @@ class Rounds:
         return min(self.load.interval_ms / 1000 * GAP_FRACTION, self._reports * GAP_PER_REPORT_S, LONGEST_GAP_S)
 
     def _heartbeat_gap_s(self) -> float:
-        gap_s = (self.planner.stream_count - UNPACED_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
+        gap_s = (self.planner.stream_count - FEW_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
         return min(gap_s, self._session_ttl_ms / 1000 * HEARTBEAT_GAP_FRACTION, LONGEST_WAIT_S)
 
     def _begin(self, leases: list[Proposal], now_s: float) -> None:
@@ -150,9 +150,9 @@ class Rounds:
             if operation in waiting
             for merged in merge(operation, waiting[operation], lambda one: self._submit(*one, timeout_s=TIMEOUT_S))
         ]
-        wanted_s = min(self._waiting_since_s, self.planner.wanted_s if leases else now_s)
-        paced_wanted_s = self.planner.paced_wanted_s if leases else now_s
-        begun = _Round(wanted_s, paced_wanted_s, len(proposals) + len(leases), bool(leases))
+        awaited_since_s = min(self._waiting_since_s, self.planner.awaited_since_s if leases else now_s)
+        paced_since_s = self.planner.paced_since_s if leases else now_s
+        begun = _Round(awaited_since_s, paced_since_s, len(proposals) + len(leases), bool(leases))
         self._in_flight.append(begun)
         self._began_s, self._waiting_since_s = now_s, math.inf
         for command, ops, on_result in proposals + leases:
@@ -170,4 +170,4 @@ class Rounds:
         now_s = self._clock.monotonic()
         self.load.set_interval(now_s, has_backlog=self.planner.has_backlog())
         if own.is_measured:
-            self.load.round_ended(now_s - own.wanted_s, now_s - own.paced_wanted_s, now_s)
+            self.load.round_ended(now_s - own.awaited_since_s, now_s - own.paced_since_s, now_s)

@@ -16,13 +16,16 @@ def serves_each_worker_alone() -> Iterator[None]:
     """Each report, heartbeat and lease is a command of its own, and nothing bounds the number of leases."""
     commands = LeasePlanner._commands
 
-    def singly(planner: LeasePlanner, group: Any, streams: list[Any], _likely: int) -> Iterator[Proposal]:
-        for stream in streams:
-            yield from commands(planner, group, [stream], stream.limit)
+    def singly(planner: LeasePlanner, group: Any, shares: Mapping[Any, int], _likely: int) -> Iterator[Proposal]:
+        for stream, limit in shares.items():
+            yield from commands(planner, group, {stream: limit}, limit)
+
+    def choose_all(_planner: LeasePlanner, group: Any, *_bounds: object, **_options: object) -> dict[Any, int]:
+        return {stream: stream.limit for stream in group.available}
 
     with (
         mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
-        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=lambda _, group, *__: [*group.available]),
+        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=choose_all),
     ):
         yield
 

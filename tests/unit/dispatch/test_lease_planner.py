@@ -320,7 +320,7 @@ def test_a_round_is_bounded_and_those_left_out_come_next(level: int, credit: int
     setup.clock.now_s += 0.5
     command = setup.planner.plan()[0].command
     assert (command.lease.session or command.lease_many.shares[0].session) == 2 + served
-    assert setup.planner.wanted_s == began_s
+    assert setup.planner.awaited_since_s == began_s
 
 
 def test_streams_that_wait_for_a_limit_do_not_count_as_a_delay_of_the_node() -> None:
@@ -329,4 +329,4 @@ def test_streams_that_wait_for_a_limit_do_not_count_as_a_delay_of_the_node() -> 
         setup.clock.now_s += 0.5
         (proposal,) = setup.planner.plan()
         proposal.on_result(LeasedMany({0: leased(1)}))
-        assert setup.planner.wanted_s == setup.clock.now_s
+        assert setup.planner.awaited_since_s == setup.clock.now_s

@@ -15,7 +15,7 @@ from raftsched.dispatch.worker_messages import release_command, renew_command, s
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, KeysChanged, Leased, Rejected, Result
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support.machines import QUEUE, Node, ack_command
 
@@ -218,3 +218,34 @@ def test_workers_without_exchanges_are_paced_by_their_leases(setup: Setup, lag_s
     assert [leased.session for leased in setup.granted] == [*range(1, served + 1), 21, 22]
     setup.run()
     assert setup.granted[-1].session == 2 * served
+
+
+def test_groups_under_concurrency_limits_share_a_round_and_serve_free_slots(setup: Setup) -> None:
+    idle = set()
+    for queue in "ab":
+        setup.node.do(Command(put_limit={"scope": limit_pb2.LIMIT_SCOPE_QUEUE, "name": queue, "concurrency": 5}))
+        setup.node.create(4_500, queue=queue)
+        for prefetch in [1_000] * 9 + [0]:
+            session = setup.node.open_session(queue)
+            setup.rounds.planner.open(session, session, [queue], setup.granted.append)
+            setup.rounds.planner.credit(session, 1_000, prefetch)
+        idle.add(session)
+        setup.node.fire(4_500)
+    for _ in range(3):
+        while setup.granted:
+            leased = setup.granted.pop()
+            setup.node.ack(leased.token, leased.executions)
+        setup.run()
+    assert {leased.session: len(leased.executions) for leased in setup.granted} == dict.fromkeys(idle, 5)
+
+
+def test_no_group_prefetches_what_another_can_start(setup: Setup) -> None:
+    for queues, credit, prefetch in (([QUEUE], 14, 10), ([QUEUE, "other"], 6, 0)):
+        session = setup.node.open_session(*queues)
+        setup.rounds.planner.open(session, session, queues, setup.granted.append)
+        setup.rounds.planner.credit(session, credit, prefetch)
+    setup.node.create(12)
+    setup.node.fire()
+    for _ in range(2):
+        setup.run()
+    assert [(leased.session, len(leased.executions)) for leased in setup.granted] == [(1, 4), (2, 6), (1, 2)]
