@@ -49,7 +49,7 @@ func TestThePrefetchCoversOneExchange(t *testing.T) {
 		cover, wait time.Duration
 		want        int
 	}{
-		{statsOf(5, time.Microsecond, 0), 0, time.Second, 5},
+		{statsOf(5, time.Microsecond, 0), 0, time.Second, 4},
 		{statsOf(1000, time.Second, 0), time.Second, time.Second, 0},
 		{statsOf(1000, 10*ms, 0), 0, time.Second, 40},
 		{statsOf(1000, time.Microsecond, 256<<10), 0, time.Second, 128},

@@ -67,10 +67,10 @@ func (h *handlerStats) prefetch(slots int, cover, wait time.Duration) (wanted, t
 	return wanted, max(2*wanted, int(min(limit, rampUp(2*h.samples))))
 }
 
-// rampUp bounds the prefetch by the evidence for it: 8 handlers allow 8 executions, and 100 allow about 2,300.
+// rampUp bounds the prefetch by the evidence for it: 8 handlers allow 7 executions, and 100 allow about 2,300.
 func rampUp(samples float64) float64 {
 	evidence := max(samples-minSamples, 0)
-	return max(samples, evidence*evidence/4)
+	return max(samples-1, evidence*evidence/4)
 }
 
 func (h *handlerStats) stallTime() time.Duration {

@@ -222,7 +222,7 @@ test("the prefetch covers one exchange, and fades when no handler ends", (contex
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
   for (const { handlers = 1_000, slots = 4, ms, gapMs = 0, coverMs = 500, waitMs = 1_000, wanted } of [
-    { ms: 0, handlers: 5, wanted: 5 },
+    { ms: 0, handlers: 5, wanted: 4 },
     { ms: 0, wanted: 8_000 },
     { ms: 200, wanted: 10 },
     { ms: 200, coverMs: 2_000, wanted: 15 },

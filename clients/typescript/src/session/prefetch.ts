@@ -93,7 +93,7 @@ export class Prefetch {
   }
 }
 
-/** Bounds the prefetch by the evidence for it: 8 handlers allow 8 executions, and 100 allow about 2,300. */
+/** Bounds the prefetch by the evidence for it: 8 handlers allow 7 executions, and 100 allow about 2,300. */
 function rampUp(samples: number): number {
-  return Math.max(samples, Math.max(samples - MIN_SAMPLES, 0) ** 2 / 4);
+  return Math.max(samples - 1, Math.max(samples - MIN_SAMPLES, 0) ** 2 / 4);
 }
