@@ -92,7 +92,7 @@ GUARD_MUTANTS = (
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
     _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=7, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
-    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=29, **_READING),
+    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=49, **_READING),
     _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=15, **_READING),
 )
 

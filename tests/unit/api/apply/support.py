@@ -51,8 +51,7 @@ def lease(api: Api, after_s: int = 0) -> Leased:
 
 def handlers_in(leased: Leased) -> list[str]:
     """Returns the handler of each execution, as its worker receives it."""
-    kinds = worker_pb2.LeaseBatch.FromString(leased.kinds).kinds
-    return [kinds[index].handler for index in leased.kind_indexes]
+    return [worker_pb2.JobKind.FromString(kind).handler for kind in leased.kinds]
 
 
 def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[tuple[str, int]]:
