@@ -45,13 +45,17 @@ def _turns(shares: Sequence[LeaseShare], most: int) -> Ints:
 
 
 def _skipping_full(turns: list[int], sizes: list[int], limits_bytes: list[int]) -> list[int]:
-    """Allocates one execution at a time. A share loses its turn if that one does not fit, unless it is its first."""
+    """Allocates one execution at a time. A share loses its turn if that one does not fit.
+
+    An execution that alone exceeds a share's limit would fit nowhere, and would hold up all that follow it. So each
+    share takes one of those as its last.
+    """
     owners: list[int] = []
-    used_bytes: dict[int, int] = {}
+    used_bytes = [0] * len(limits_bytes)
     for owner in turns:
-        size = sizes[len(owners)]
-        if owner not in used_bytes or used_bytes[owner] + size <= limits_bytes[owner]:
-            used_bytes[owner] = used_bytes.get(owner, 0) + size
+        size, limit = sizes[len(owners)], limits_bytes[owner]
+        if used_bytes[owner] + (size if size <= limit else 0) <= limit:
+            used_bytes[owner] += size
             owners.append(owner)
             if len(owners) == len(sizes):
                 break

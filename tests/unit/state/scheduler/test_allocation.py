@@ -25,7 +25,8 @@ def test_a_full_share_loses_its_turn_but_may_take_a_smaller_execution_later() ->
     assert allocated([6, 6, 6, 4], LeaseShare(limit=3, bytes_limit=10), LeaseShare(limit=3)) == [0, 1, 1, 0]
 
 
-def test_the_first_execution_of_a_share_fits_whatever_its_size() -> None:
+def test_each_share_takes_one_execution_that_exceeds_its_limit() -> None:
+    assert allocated([1, 1, 50, 1, 1], *[LeaseShare(limit=3, bytes_limit=10)] * 2) == [0, 1, 0, 1, 1]
     assert allocated([50] * 4, *[LeaseShare(limit=2, bytes_limit=10)] * 2) == [0, 1]
 
 
@@ -41,6 +42,7 @@ def test_any_shares_get_what_a_plain_loop_allocates(drawn: list[tuple[int, int, 
     owners: list[int] = []
     for at in turns:
         own = [size for size, owner in zip(sizes, [*owners, at], strict=False) if owner == at]
-        if len(owners) < len(sizes) and (len(own) == 1 or not 0 < shares[at].bytes_limit < sum(own)):
+        limit = shares[at].bytes_limit or sum(sizes)
+        if len(owners) < len(sizes) and (sum(own) <= limit or sum(own[:-1]) <= limit < own[-1]):
             owners.append(at)
     assert allocated(sizes, *shares) == owners

@@ -148,7 +148,8 @@ class AnyOrder(RuleBasedStateMachine):
             share, stored = shares[at], [*map(self.node.execution, leased.executions)]
             assert {(row.status, row.session, row.token) for row in stored} == {(LEASED, share.session, leased.token)}
             assert len(stored) <= share.limit
-            assert len(stored) == 1 or not 0 < share.bytes_limit < sum(map(len, leased.payloads))
+            if share.bytes_limit:
+                assert sum(sorted(map(len, leased.payloads))[:-1]) <= share.bytes_limit
             assert all(block.token < leased.token for block in self.blocks)
             self.blocks = [*self.blocks[-5:], leased]
 
