@@ -34,6 +34,9 @@ MAX_FREE_CREDIT = 10_000
 # wait applies while the group depends on a rate limit, for whose refills all nodes compete.
 EMPTY_WAIT_S = 0.005
 REFILL_WAIT_S = 0.05
+# One free place of a tenant's limit makes its executions leasable in all queues. So a round asks for only this many of
+# the groups whose latest lease was empty, and at most this long ago.
+RETRIES_AT_ONCE, _RETRY_WITHIN_S = 4, 2.0
 # A whole backlog counts as leasable as soon as its limit admits one execution. So after a lease that got less than it
 # asked for, a group expects only this multiple of what it got, and at least the minimum. Full leases raise that again.
 _GUESS_GROWTH, _LEAST_GUESS = 4, 16
@@ -227,13 +230,16 @@ class LeasePlanner:
         asked: list[_Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
-        room, expected = _Room(LEASE_LIMIT, unpaced_limit), 0
+        room, expected, retries = _Room(LEASE_LIMIT, unpaced_limit), 0, 0
         if 2 * self._granted < self._likely:
             # The streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
         groups = self._awake_groups()
         with_free_slots = self._with_free_slots(groups) if len(groups) > 1 else {}
         for group in groups:
+            is_retry = group.emptied_s > max(group.served_s, now_s - _RETRY_WITHIN_S) and not group.expected
+            if is_retry and retries == RETRIES_AT_ONCE:
+                continue
             by_queue = {queue: self._leasable(group, queue, claimed.get(queue, 0), now_s) for queue in group.queues}
             coming, group.expected = group.expected, 0
             if not (wanted := min(sum(by_queue.values()) + coming, group.guess)):
@@ -250,6 +256,7 @@ class LeasePlanner:
                 asked.append(group)
                 room.total -= likely
                 expected += coming
+                retries += is_retry
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
         self._likely, self._granted = LEASE_LIMIT - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf

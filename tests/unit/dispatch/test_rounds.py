@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.dispatch.lease_planner import RETRIES_AT_ONCE
 from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
@@ -249,3 +250,20 @@ def test_no_group_prefetches_what_another_can_start(setup: Setup) -> None:
     for _ in range(2):
         setup.run()
     assert [(leased.session, len(leased.executions)) for leased in setup.granted] == [(1, 4), (2, 6), (1, 2)]
+
+
+def test_a_limited_tenant_with_many_queues_causes_few_empty_leases_and_runs_in_each(setup: Setup) -> None:
+    node, queues = setup.node, [f"q{number}" for number in range(20)]
+    node.do(Command(put_limit={"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": "t", "concurrency": 1}))
+    for queue in queues:
+        node.create(3, queue=queue, tenant="t")
+        session = node.open_session()
+        setup.rounds.planner.open(session, session, [queue], setup.granted.append)
+        setup.rounds.planner.credit(session, 10)
+    node.fire()
+    commands = []
+    for _ in queues:
+        commands.append(len(setup.run()))
+        node.do(ack_command(setup.granted[-1].token, setup.granted[-1].executions))
+    assert max(commands[1:5]) <= RETRIES_AT_ONCE + 1
+    assert len({leased.session for leased in setup.granted}) == len(queues)
