@@ -7,6 +7,7 @@ snapshots and as backups.
 from __future__ import annotations
 
 import errno
+import gc
 import logging
 import os
 import shutil
@@ -352,7 +353,7 @@ class Store:
                 raise NodeDraining()
             self._readers += 1
         try:
-            with self._env.begin() as txn:
+            with self._begin_reading() as txn:
                 commit, shared = self._shared_by_views
                 if commit != txn.id():
                     commit, shared = self._shared_by_views = txn.id(), {}
@@ -364,6 +365,15 @@ class Store:
             with self._gate:
                 self._readers -= 1
                 self._gate.notify_all()
+
+    def _begin_reading(self) -> lmdb.Transaction[bytes]:
+        try:
+            return self._env.begin()
+        except lmdb.ReadersFullError:
+            # A finished transaction keeps its reader slot until its object is freed, which the reference cycle of an
+            # exception can delay.
+            gc.collect()
+            return self._env.begin()
 
     def reusable_bytes(self) -> int:
         """Returns the disk space that the file's free pages occupy. Any thread may call it."""

@@ -1,4 +1,5 @@
 import errno
+import gc
 import shutil
 import threading
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ import pytest
 
 from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.store import keys
-from raftsched.store.environment import LEAST_MAP_BYTES, MOST_MAP_BYTES, Store, unusable
+from raftsched.store.environment import LEAST_MAP_BYTES, MAX_READERS, MOST_MAP_BYTES, Store, unusable
 from raftsched.store.meta import meta_keys, meta_rows
 from tests.waiting import DEADLINE_S
 
@@ -246,3 +247,15 @@ def test_a_full_map_is_not_corruption(tmp_path: Path) -> None:
         put(store, b"a", bytes(2 << 20))
     store.close()
     assert isinstance(unusable(store.path, caught.value), OSError)
+
+
+def test_finished_views_in_reference_cycles_do_not_use_up_the_reader_slots(store: Store) -> None:
+    gc.disable()
+    try:
+        for _ in range(MAX_READERS + 1):
+            with store.read() as view:
+                cycle: list[object] = [view]
+                cycle.append(cycle)
+        assert jobs(store) == []
+    finally:
+        gc.enable()
