@@ -21,7 +21,7 @@ _MOST_WAKEUPS = 4_096
 
 
 class NodeEventLoop(asyncio.SelectorEventLoop):
-    def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
+    def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         name = getattr(getattr(callback, "func", None), "__qualname__", "")
         if name == _CALLBACK and tuple(map(int, grpc.__version__.split(".")[:2])) <= NEWEST_KNOWN_GRPC:
             super().add_reader(fd, _handle_all, fd, callback)

@@ -238,7 +238,7 @@ def run_node(config: NodeConfig) -> None:
     # Exempt the imported modules from garbage collection. Traversing them would stop all threads for about 40 ms in
     # each full collection.
     gc.freeze()
-    # A batch of jobs allocates thousands of short-lived tuples. At the default threshold of 700 allocations, the garbage
+    # A batch of jobs allocates thousands of short-lived tuples. At the default threshold of 700, the garbage
     # collector would traverse them several times. A far higher one would let cycles keep too many large requests alive.
     gc.set_threshold(20_000)
     try:
