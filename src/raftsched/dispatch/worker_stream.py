@@ -48,6 +48,8 @@ MAX_MESSAGES_PER_S = 4_000
 # deferred. If no message has been written for UNREAD_TIMEOUT_S as well, the worker is not reading, and the stream ends.
 MAX_UNREAD = 256
 UNREAD_TIMEOUT_S = 10.0
+# A worker that reads, but far more slowly than it sends, loses its stream at this many unsent messages.
+MAX_QUEUED = 50_000
 # The most messages in one exchange, in either direction.
 MAX_EXCHANGE_MESSAGES = 1_000
 # A Release, the command that makes leased executions ready again, is proposed again after this time if it failed with a
@@ -379,7 +381,8 @@ class WorkerStream:
             self._post()
 
     def _refuse_if_unread(self) -> None:
-        unread = self.send_queue.qsize()
+        if (unread := self.send_queue.qsize()) > MAX_QUEUED:
+            raise TooManyRequests(f"more than {MAX_QUEUED:,} messages to the worker are unread", field="stream")
         if unread > MAX_UNREAD and asyncio.get_running_loop().time() - self._written_s > UNREAD_TIMEOUT_S:
             raise TooManyRequests(
                 f"{unread} messages to the worker are unread, and it has read none for {UNREAD_TIMEOUT_S:g} s",

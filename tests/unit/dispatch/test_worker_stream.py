@@ -357,6 +357,15 @@ async def test_a_worker_that_does_not_read_is_refused(setup: Setup, monkeypatch:
         await setup.stream.handle(ack())
 
 
+async def test_a_worker_that_reads_too_slowly_is_refused(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker_stream, "MAX_QUEUED", 3)
+    for _ in range(4):
+        setup.stream.send(ServerMessage())
+    setup.stream.written()
+    with pytest.raises(TooManyRequests, match="unread"):
+        await setup.stream.handle(ack())
+
+
 async def test_a_closed_stream_gets_no_more_leases_and_is_not_found_any_more(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.stream.closed()

@@ -84,7 +84,8 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
 class _Leasing:
     """One LeaseMany while it is applied. A share is named by its position in the command.
 
-    Invariant: each share in `served` has got exactly one block, with the next of `_tokens`.
+    Invariant: each share in `served` has got exactly one block, with the next of `_tokens`. `leases` has those blocks
+    on the proposer, and stays empty on the other nodes.
     """
 
     def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany) -> None:
@@ -155,7 +156,8 @@ class _Leasing:
             # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of
             # it. Cutting it off would make the tenant with the newest executions wait until all others had none left.
             by_turn, fitting = allocated(selection.ids_by_turn())
-            # What fits into several shares depends on the order, so all executions may fit in this one.
+            # What fits into several shares depends on the order, so all executions may fit in this one. Either way the
+            # limit falls, so the loop ends.
             limit = len(fitting) if len(fitting) < len(by_turn.found) else len(owners)
             ready.put_back(selection, by_turn.found["profile"])
         return None
