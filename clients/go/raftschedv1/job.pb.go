@@ -2552,6 +2552,175 @@ func (x *BulkCreateJobsResponse) GetOutcomes() []*CreateOutcome {
 	return nil
 }
 
+type SendJobsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1–1,000, up to 1 MiB together. Each is authorized, counted against the caller's rate, and created by itself.
+	Sends []*Send `protobuf:"bytes,1,rep,name=sends,proto3" json:"sends,omitempty"`
+	// How long the caller waits for the response. 0 means no limit.
+	TimeoutMs     uint32 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendJobsRequest) Reset() {
+	*x = SendJobsRequest{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendJobsRequest) ProtoMessage() {}
+
+func (x *SendJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendJobsRequest.ProtoReflect.Descriptor instead.
+func (*SendJobsRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SendJobsRequest) GetSends() []*Send {
+	if x != nil {
+		return x.Sends
+	}
+	return nil
+}
+
+func (x *SendJobsRequest) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+type Send struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Request *CreateJobRequest      `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	// The W3C trace context, which a unary call has in its headers. The stream's headers do not count.
+	Traceparent string `protobuf:"bytes,2,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
+	Tracestate  string `protobuf:"bytes,3,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
+	// If true, the job in the response has only its id, which is faster.
+	IdOnly        bool `protobuf:"varint,4,opt,name=id_only,json=idOnly,proto3" json:"id_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Send) Reset() {
+	*x = Send{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Send) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Send) ProtoMessage() {}
+
+func (x *Send) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Send.ProtoReflect.Descriptor instead.
+func (*Send) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Send) GetRequest() *CreateJobRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *Send) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
+}
+
+func (x *Send) GetTracestate() string {
+	if x != nil {
+		return x.Tracestate
+	}
+	return ""
+}
+
+func (x *Send) GetIdOnly() bool {
+	if x != nil {
+		return x.IdOnly
+	}
+	return false
+}
+
+type SendJobsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each send, in the same order.
+	Outcomes      []*CreateOutcome `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendJobsResponse) Reset() {
+	*x = SendJobsResponse{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendJobsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendJobsResponse) ProtoMessage() {}
+
+func (x *SendJobsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendJobsResponse.ProtoReflect.Descriptor instead.
+func (*SendJobsResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SendJobsResponse) GetOutcomes() []*CreateOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
 type CreateOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Outcome:
@@ -2565,7 +2734,7 @@ type CreateOutcome struct {
 
 func (x *CreateOutcome) Reset() {
 	*x = CreateOutcome{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	mi := &file_raftsched_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2746,7 @@ func (x *CreateOutcome) String() string {
 func (*CreateOutcome) ProtoMessage() {}
 
 func (x *CreateOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	mi := &file_raftsched_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2759,7 @@ func (x *CreateOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateOutcome.ProtoReflect.Descriptor instead.
 func (*CreateOutcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateOutcome) GetOutcome() isCreateOutcome_Outcome {
@@ -2646,7 +2815,7 @@ type CreateError struct {
 
 func (x *CreateError) Reset() {
 	*x = CreateError{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	mi := &file_raftsched_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2658,7 +2827,7 @@ func (x *CreateError) String() string {
 func (*CreateError) ProtoMessage() {}
 
 func (x *CreateError) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	mi := &file_raftsched_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2671,7 +2840,7 @@ func (x *CreateError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateError.ProtoReflect.Descriptor instead.
 func (*CreateError) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateError) GetCode() int32 {
@@ -2709,7 +2878,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	mi := &file_raftsched_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2721,7 +2890,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	mi := &file_raftsched_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2734,7 +2903,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReadOptions) GetLinearizable() bool {
@@ -2765,7 +2934,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[19]
+	mi := &file_raftsched_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2946,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[19]
+	mi := &file_raftsched_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2959,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetJobRequest) GetKey() isGetJobRequest_Key {
@@ -2853,7 +3022,7 @@ type JobName struct {
 
 func (x *JobName) Reset() {
 	*x = JobName{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[20]
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +3034,7 @@ func (x *JobName) String() string {
 func (*JobName) ProtoMessage() {}
 
 func (x *JobName) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[20]
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +3047,7 @@ func (x *JobName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobName.ProtoReflect.Descriptor instead.
 func (*JobName) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JobName) GetNamespace() string {
@@ -2906,7 +3075,7 @@ type GetJobResponse struct {
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[21]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2918,7 +3087,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[21]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2931,7 +3100,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetJobResponse) GetJob() *Job {
@@ -2964,7 +3133,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[22]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3145,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[22]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3158,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListJobsRequest) GetFilter() *JobFilter {
@@ -3046,7 +3215,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3227,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3071,7 +3240,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SearchProgress) GetFraction() float64 {
@@ -3108,7 +3277,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +3289,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3133,7 +3302,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JobFilter) GetNamespace() string {
@@ -3219,7 +3388,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3400,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3413,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -3288,7 +3457,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3300,7 +3469,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3313,7 +3482,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelJobRequest) GetId() uint64 {
@@ -3347,7 +3516,7 @@ type CancelJobResponse struct {
 
 func (x *CancelJobResponse) Reset() {
 	*x = CancelJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3528,7 @@ func (x *CancelJobResponse) String() string {
 func (*CancelJobResponse) ProtoMessage() {}
 
 func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3541,7 @@ func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelJobResponse) GetJob() *Job {
@@ -3403,7 +3572,7 @@ type CancelJobsByKeyRequest struct {
 
 func (x *CancelJobsByKeyRequest) Reset() {
 	*x = CancelJobsByKeyRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3415,7 +3584,7 @@ func (x *CancelJobsByKeyRequest) String() string {
 func (*CancelJobsByKeyRequest) ProtoMessage() {}
 
 func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3428,7 +3597,7 @@ func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelJobsByKeyRequest) GetNamespace() string {
@@ -3470,7 +3639,7 @@ type CancelJobsByKeyResponse struct {
 
 func (x *CancelJobsByKeyResponse) Reset() {
 	*x = CancelJobsByKeyResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3651,7 @@ func (x *CancelJobsByKeyResponse) String() string {
 func (*CancelJobsByKeyResponse) ProtoMessage() {}
 
 func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3664,7 @@ func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelJobsByKeyResponse) GetJobIds() []uint64 {
@@ -3532,7 +3701,7 @@ type UpdateJobRequest struct {
 
 func (x *UpdateJobRequest) Reset() {
 	*x = UpdateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3713,7 @@ func (x *UpdateJobRequest) String() string {
 func (*UpdateJobRequest) ProtoMessage() {}
 
 func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3726,7 @@ func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobRequest.ProtoReflect.Descriptor instead.
 func (*UpdateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdateJobRequest) GetJob() *Job {
@@ -3605,7 +3774,7 @@ type UpdateJobResponse struct {
 
 func (x *UpdateJobResponse) Reset() {
 	*x = UpdateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3617,7 +3786,7 @@ func (x *UpdateJobResponse) String() string {
 func (*UpdateJobResponse) ProtoMessage() {}
 
 func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3630,7 +3799,7 @@ func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobResponse.ProtoReflect.Descriptor instead.
 func (*UpdateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateJobResponse) GetJob() *Job {
@@ -3664,7 +3833,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3845,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3858,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PauseJobRequest) GetId() uint64 {
@@ -3730,7 +3899,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3911,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +3924,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -3785,7 +3954,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3966,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3810,7 +3979,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ResumeJobRequest) GetId() uint64 {
@@ -3844,7 +4013,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3856,7 +4025,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3869,7 +4038,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -3910,7 +4079,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3922,7 +4091,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3935,7 +4104,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TriggerJobRequest) GetId() uint64 {
@@ -4007,7 +4176,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4188,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4201,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() uint64 {
@@ -4077,7 +4246,7 @@ type RescheduleJobRequest struct {
 
 func (x *RescheduleJobRequest) Reset() {
 	*x = RescheduleJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4258,7 @@ func (x *RescheduleJobRequest) String() string {
 func (*RescheduleJobRequest) ProtoMessage() {}
 
 func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4271,7 @@ func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RescheduleJobRequest) GetId() uint64 {
@@ -4143,7 +4312,7 @@ type RescheduleJobResponse struct {
 
 func (x *RescheduleJobResponse) Reset() {
 	*x = RescheduleJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4155,7 +4324,7 @@ func (x *RescheduleJobResponse) String() string {
 func (*RescheduleJobResponse) ProtoMessage() {}
 
 func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4168,7 +4337,7 @@ func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RescheduleJobResponse) GetJob() *Job {
@@ -4198,7 +4367,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4379,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4392,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteJobRequest) GetId() uint64 {
@@ -4262,7 +4431,7 @@ type PreviewScheduleRequest struct {
 
 func (x *PreviewScheduleRequest) Reset() {
 	*x = PreviewScheduleRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4274,7 +4443,7 @@ func (x *PreviewScheduleRequest) String() string {
 func (*PreviewScheduleRequest) ProtoMessage() {}
 
 func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4287,7 +4456,7 @@ func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PreviewScheduleRequest) GetJob() *Job {
@@ -4328,7 +4497,7 @@ type PreviewScheduleResponse struct {
 
 func (x *PreviewScheduleResponse) Reset() {
 	*x = PreviewScheduleResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4340,7 +4509,7 @@ func (x *PreviewScheduleResponse) String() string {
 func (*PreviewScheduleResponse) ProtoMessage() {}
 
 func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4353,7 +4522,7 @@ func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PreviewScheduleResponse) GetTicks() []*timestamppb.Timestamp {
@@ -4412,7 +4581,7 @@ type ScheduleMark struct {
 
 func (x *ScheduleMark) Reset() {
 	*x = ScheduleMark{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4593,7 @@ func (x *ScheduleMark) String() string {
 func (*ScheduleMark) ProtoMessage() {}
 
 func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4606,7 @@ func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleMark.ProtoReflect.Descriptor instead.
 func (*ScheduleMark) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ScheduleMark) GetKind() ScheduleMarkKind {
@@ -4491,7 +4660,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4672,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4685,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeleteJobResponse) GetIndex() uint64 {
@@ -4696,6 +4865,19 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x15BulkCreateJobsRequest\x12:\n" +
 	"\brequests\x18\x01 \x03(\v2\x1e.raftsched.v1.CreateJobRequestR\brequests\"Q\n" +
 	"\x16BulkCreateJobsResponse\x127\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.CreateOutcomeR\boutcomes\"Z\n" +
+	"\x0fSendJobsRequest\x12(\n" +
+	"\x05sends\x18\x01 \x03(\v2\x12.raftsched.v1.SendR\x05sends\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\x9b\x01\n" +
+	"\x04Send\x128\n" +
+	"\arequest\x18\x01 \x01(\v2\x1e.raftsched.v1.CreateJobRequestR\arequest\x12 \n" +
+	"\vtraceparent\x18\x02 \x01(\tR\vtraceparent\x12\x1e\n" +
+	"\n" +
+	"tracestate\x18\x03 \x01(\tR\n" +
+	"tracestate\x12\x17\n" +
+	"\aid_only\x18\x04 \x01(\bR\x06idOnly\"K\n" +
+	"\x10SendJobsResponse\x127\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.CreateOutcomeR\boutcomes\"\x8a\x01\n" +
 	"\rCreateOutcome\x12;\n" +
 	"\acreated\x18\x01 \x01(\v2\x1f.raftsched.v1.CreateJobResponseH\x00R\acreated\x121\n" +
@@ -4943,12 +5125,13 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x1dSCHEDULE_MARK_KIND_FOLD_TWICE\x10\x05\x12%\n" +
 	"!SCHEDULE_MARK_KIND_CALENDAR_MOVED\x10\x06\x12(\n" +
 	"$SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED\x10\a\x12\x1f\n" +
-	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\x95\t\n" +
+	"\x1bSCHEDULE_MARK_KIND_EXCLUDED\x10\b2\xe4\t\n" +
 	"\n" +
 	"JobService\x12L\n" +
 	"\tCreateJob\x12\x1e.raftsched.v1.CreateJobRequest\x1a\x1f.raftsched.v1.CreateJobResponse\x12^\n" +
 	"\x0fBatchCreateJobs\x12$.raftsched.v1.BatchCreateJobsRequest\x1a%.raftsched.v1.BatchCreateJobsResponse\x12[\n" +
-	"\x0eBulkCreateJobs\x12#.raftsched.v1.BulkCreateJobsRequest\x1a$.raftsched.v1.BulkCreateJobsResponse\x12C\n" +
+	"\x0eBulkCreateJobs\x12#.raftsched.v1.BulkCreateJobsRequest\x1a$.raftsched.v1.BulkCreateJobsResponse\x12M\n" +
+	"\bSendJobs\x12\x1d.raftsched.v1.SendJobsRequest\x1a\x1e.raftsched.v1.SendJobsResponse(\x010\x01\x12C\n" +
 	"\x06GetJob\x12\x1b.raftsched.v1.GetJobRequest\x1a\x1c.raftsched.v1.GetJobResponse\x12I\n" +
 	"\bListJobs\x12\x1d.raftsched.v1.ListJobsRequest\x1a\x1e.raftsched.v1.ListJobsResponse\x12L\n" +
 	"\tCancelJob\x12\x1e.raftsched.v1.CancelJobRequest\x1a\x1f.raftsched.v1.CancelJobResponse\x12^\n" +
@@ -4976,7 +5159,7 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_raftsched_v1_job_proto_goTypes = []any{
 	(IfWaiting)(0),                  // 0: raftsched.v1.IfWaiting
 	(IfRunning)(0),                  // 1: raftsched.v1.IfRunning
@@ -5008,167 +5191,175 @@ var file_raftsched_v1_job_proto_goTypes = []any{
 	(*BatchCreateJobsResponse)(nil), // 27: raftsched.v1.BatchCreateJobsResponse
 	(*BulkCreateJobsRequest)(nil),   // 28: raftsched.v1.BulkCreateJobsRequest
 	(*BulkCreateJobsResponse)(nil),  // 29: raftsched.v1.BulkCreateJobsResponse
-	(*CreateOutcome)(nil),           // 30: raftsched.v1.CreateOutcome
-	(*CreateError)(nil),             // 31: raftsched.v1.CreateError
-	(*ReadOptions)(nil),             // 32: raftsched.v1.ReadOptions
-	(*GetJobRequest)(nil),           // 33: raftsched.v1.GetJobRequest
-	(*JobName)(nil),                 // 34: raftsched.v1.JobName
-	(*GetJobResponse)(nil),          // 35: raftsched.v1.GetJobResponse
-	(*ListJobsRequest)(nil),         // 36: raftsched.v1.ListJobsRequest
-	(*SearchProgress)(nil),          // 37: raftsched.v1.SearchProgress
-	(*JobFilter)(nil),               // 38: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),        // 39: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),        // 40: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),       // 41: raftsched.v1.CancelJobResponse
-	(*CancelJobsByKeyRequest)(nil),  // 42: raftsched.v1.CancelJobsByKeyRequest
-	(*CancelJobsByKeyResponse)(nil), // 43: raftsched.v1.CancelJobsByKeyResponse
-	(*UpdateJobRequest)(nil),        // 44: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),       // 45: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),         // 46: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 47: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 48: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 49: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),       // 50: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 51: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),    // 52: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),   // 53: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),        // 54: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),  // 55: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil), // 56: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),            // 57: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),       // 58: raftsched.v1.DeleteJobResponse
-	nil,                             // 59: raftsched.v1.Job.LabelsEntry
-	nil,                             // 60: raftsched.v1.JobFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 61: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 62: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 63: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 64: google.protobuf.FieldMask
+	(*SendJobsRequest)(nil),         // 30: raftsched.v1.SendJobsRequest
+	(*Send)(nil),                    // 31: raftsched.v1.Send
+	(*SendJobsResponse)(nil),        // 32: raftsched.v1.SendJobsResponse
+	(*CreateOutcome)(nil),           // 33: raftsched.v1.CreateOutcome
+	(*CreateError)(nil),             // 34: raftsched.v1.CreateError
+	(*ReadOptions)(nil),             // 35: raftsched.v1.ReadOptions
+	(*GetJobRequest)(nil),           // 36: raftsched.v1.GetJobRequest
+	(*JobName)(nil),                 // 37: raftsched.v1.JobName
+	(*GetJobResponse)(nil),          // 38: raftsched.v1.GetJobResponse
+	(*ListJobsRequest)(nil),         // 39: raftsched.v1.ListJobsRequest
+	(*SearchProgress)(nil),          // 40: raftsched.v1.SearchProgress
+	(*JobFilter)(nil),               // 41: raftsched.v1.JobFilter
+	(*ListJobsResponse)(nil),        // 42: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),        // 43: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),       // 44: raftsched.v1.CancelJobResponse
+	(*CancelJobsByKeyRequest)(nil),  // 45: raftsched.v1.CancelJobsByKeyRequest
+	(*CancelJobsByKeyResponse)(nil), // 46: raftsched.v1.CancelJobsByKeyResponse
+	(*UpdateJobRequest)(nil),        // 47: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),       // 48: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),         // 49: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),        // 50: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),        // 51: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),       // 52: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),       // 53: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),      // 54: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),    // 55: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),   // 56: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),        // 57: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),  // 58: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil), // 59: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),            // 60: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),       // 61: raftsched.v1.DeleteJobResponse
+	nil,                             // 62: raftsched.v1.Job.LabelsEntry
+	nil,                             // 63: raftsched.v1.JobFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 65: google.protobuf.Duration
+	(*anypb.Any)(nil),               // 66: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),   // 67: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	59,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	61,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	62,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	64,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
 	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
 	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
 	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	62,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	62,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	65,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	65,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
 	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	62,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	62,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	65,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	65,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
 	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
 	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
 	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	62,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	62,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	65,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	65,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
 	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	61,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	61,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	61,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	61,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	64,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	64,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	64,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	64,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
 	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	62,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	62,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	65,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	65,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
 	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
 	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
 	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	62,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	65,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
 	3,   // 30: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
 	4,   // 31: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	61,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	61,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	64,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	64,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	18,  // 34: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
 	5,   // 35: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	62,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	61,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	61,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	65,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	64,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	64,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
 	6,   // 39: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	62,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	62,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	65,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	65,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
 	7,   // 42: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	62,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	62,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	61,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	65,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	65,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	64,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
 	11,  // 46: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	61,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	61,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	64,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	64,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
 	14,  // 49: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
 	14,  // 50: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
 	14,  // 51: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
 	24,  // 52: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	30,  // 53: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	25,  // 54: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	31,  // 55: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	63,  // 56: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	34,  // 57: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	32,  // 58: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 59: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 60: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	32,  // 61: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 62: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 63: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	60,  // 64: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 65: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	14,  // 66: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	37,  // 67: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	34,  // 68: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 69: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 70: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	64,  // 71: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	34,  // 72: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 73: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	34,  // 74: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 75: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	34,  // 76: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 77: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	34,  // 78: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	61,  // 79: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	61,  // 80: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	34,  // 81: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 82: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	34,  // 83: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 84: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	61,  // 85: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	61,  // 86: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	57,  // 87: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 88: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	61,  // 89: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	61,  // 90: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	24,  // 91: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 92: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 93: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	33,  // 94: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	36,  // 95: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	40,  // 96: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	42,  // 97: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	44,  // 98: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	46,  // 99: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	48,  // 100: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	50,  // 101: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	52,  // 102: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	54,  // 103: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	55,  // 104: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	25,  // 105: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 106: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 107: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	35,  // 108: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	39,  // 109: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	41,  // 110: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	43,  // 111: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	45,  // 112: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	47,  // 113: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	49,  // 114: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	51,  // 115: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	53,  // 116: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	58,  // 117: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	56,  // 118: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	105, // [105:119] is the sub-list for method output_type
-	91,  // [91:105] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	33,  // 53: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	31,  // 54: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
+	24,  // 55: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
+	33,  // 56: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 57: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	34,  // 58: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	66,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	37,  // 60: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	35,  // 61: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 62: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	41,  // 63: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 64: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 65: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 66: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	63,  // 67: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 68: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	14,  // 69: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	40,  // 70: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	37,  // 71: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 72: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 73: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	67,  // 74: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	37,  // 75: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 76: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	37,  // 77: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 78: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	37,  // 79: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 80: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	37,  // 81: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	64,  // 82: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	64,  // 83: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	37,  // 84: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 85: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	37,  // 86: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 87: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	64,  // 88: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	64,  // 89: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	60,  // 90: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 91: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	64,  // 92: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	64,  // 93: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	24,  // 94: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 95: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 96: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 97: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 98: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	39,  // 99: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	43,  // 100: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	45,  // 101: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	47,  // 102: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	49,  // 103: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	51,  // 104: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	53,  // 105: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	55,  // 106: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	57,  // 107: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	58,  // 108: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	25,  // 109: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 110: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 111: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 112: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	38,  // 113: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	42,  // 114: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	44,  // 115: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	46,  // 116: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	48,  // 117: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	50,  // 118: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	52,  // 119: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	54,  // 120: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	56,  // 121: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	61,  // 122: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	59,  // 123: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	109, // [109:124] is the sub-list for method output_type
+	94,  // [94:109] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -5185,29 +5376,29 @@ func file_raftsched_v1_job_proto_init() {
 	}
 	file_raftsched_v1_job_proto_msgTypes[10].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[12].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[16].OneofWrappers = []any{
+	file_raftsched_v1_job_proto_msgTypes[19].OneofWrappers = []any{
 		(*CreateOutcome_Created)(nil),
 		(*CreateOutcome_Error)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[19].OneofWrappers = []any{
+	file_raftsched_v1_job_proto_msgTypes[22].OneofWrappers = []any{
 		(*GetJobRequest_Id)(nil),
 		(*GetJobRequest_Name)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[26].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[28].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[30].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[32].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[34].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[36].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[38].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[40].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[29].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[31].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[33].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[35].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[37].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[39].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[41].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   47,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	JobService_CreateJob_FullMethodName       = "/raftsched.v1.JobService/CreateJob"
 	JobService_BatchCreateJobs_FullMethodName = "/raftsched.v1.JobService/BatchCreateJobs"
 	JobService_BulkCreateJobs_FullMethodName  = "/raftsched.v1.JobService/BulkCreateJobs"
+	JobService_SendJobs_FullMethodName        = "/raftsched.v1.JobService/SendJobs"
 	JobService_GetJob_FullMethodName          = "/raftsched.v1.JobService/GetJob"
 	JobService_ListJobs_FullMethodName        = "/raftsched.v1.JobService/ListJobs"
 	JobService_CancelJob_FullMethodName       = "/raftsched.v1.JobService/CancelJob"
@@ -42,8 +43,9 @@ const (
 // A job says what to run and when. Every node accepts every call.
 //
 // Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-// google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-// DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+// google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+// ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+// persists until disk space is freed.
 type JobServiceClient interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(ctx context.Context, in *CreateJobRequest, opts ...grpc.CallOption) (*CreateJobResponse, error)
@@ -52,6 +54,11 @@ type JobServiceClient interface {
 	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
 	// and is deduplicated as if it had been sent alone.
 	BulkCreateJobs(ctx context.Context, in *BulkCreateJobsRequest, opts ...grpc.CallOption) (*BulkCreateJobsResponse, error)
+	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+	// Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+	SendJobs(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SendJobsRequest, SendJobsResponse], error)
 	// Returns a job, by id or by name.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
 	// Lists the jobs that match a filter. A page may be short; see SearchProgress.
@@ -115,6 +122,19 @@ func (c *jobServiceClient) BulkCreateJobs(ctx context.Context, in *BulkCreateJob
 	}
 	return out, nil
 }
+
+func (c *jobServiceClient) SendJobs(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SendJobsRequest, SendJobsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &JobService_ServiceDesc.Streams[0], JobService_SendJobs_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[SendJobsRequest, SendJobsResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type JobService_SendJobsClient = grpc.BidiStreamingClient[SendJobsRequest, SendJobsResponse]
 
 func (c *jobServiceClient) GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -233,8 +253,9 @@ func (c *jobServiceClient) PreviewSchedule(ctx context.Context, in *PreviewSched
 // A job says what to run and when. Every node accepts every call.
 //
 // Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-// google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-// DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+// google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+// ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+// persists until disk space is freed.
 type JobServiceServer interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(context.Context, *CreateJobRequest) (*CreateJobResponse, error)
@@ -243,6 +264,11 @@ type JobServiceServer interface {
 	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
 	// and is deduplicated as if it had been sent alone.
 	BulkCreateJobs(context.Context, *BulkCreateJobsRequest) (*BulkCreateJobsResponse, error)
+	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+	// Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+	SendJobs(grpc.BidiStreamingServer[SendJobsRequest, SendJobsResponse]) error
 	// Returns a job, by id or by name.
 	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)
 	// Lists the jobs that match a filter. A page may be short; see SearchProgress.
@@ -285,6 +311,9 @@ func (UnimplementedJobServiceServer) BatchCreateJobs(context.Context, *BatchCrea
 }
 func (UnimplementedJobServiceServer) BulkCreateJobs(context.Context, *BulkCreateJobsRequest) (*BulkCreateJobsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BulkCreateJobs not implemented")
+}
+func (UnimplementedJobServiceServer) SendJobs(grpc.BidiStreamingServer[SendJobsRequest, SendJobsResponse]) error {
+	return status.Error(codes.Unimplemented, "method SendJobs not implemented")
 }
 func (UnimplementedJobServiceServer) GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetJob not implemented")
@@ -393,6 +422,13 @@ func _JobService_BulkCreateJobs_Handler(srv interface{}, ctx context.Context, de
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _JobService_SendJobs_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(JobServiceServer).SendJobs(&grpc.GenericServerStream[SendJobsRequest, SendJobsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type JobService_SendJobsServer = grpc.BidiStreamingServer[SendJobsRequest, SendJobsResponse]
 
 func _JobService_GetJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetJobRequest)
@@ -656,6 +692,13 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _JobService_PreviewSchedule_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "SendJobs",
+			Handler:       _JobService_SendJobs_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
 	Metadata: "raftsched/v1/job.proto",
 }

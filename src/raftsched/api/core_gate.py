@@ -112,11 +112,9 @@ class CoreGate:
         """Like `submit_and_read` for each command, but returns (Rejected, None) for a rejected command instead of
         raising.
 
-        Does not check the cluster level or the free disk space; call `refusals` for that first.
+        It is for small commands. Does not check the cluster level or the free disk space; call `refusals` for that.
         """
         self._refuse_if_unhealthy()
-        for command in commands:
-            await self._intern_ahead(command, context)
         self._attach_caller(commands, context)
         results = await self._core.submit_many(commands, remaining_s(context), read)
         self._advance_response_index([result for result, _ in results])

@@ -69,7 +69,7 @@ S = TypeVar("S")
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 # The limit on concurrent RPCs, including open streams. Unary calls have a lower limit (interceptor.py), so that a flood
 # of them cannot prevent workers from opening their streams.
-MAX_RPCS = 20_000
+MAX_RPCS = 30_000
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 # gRPC closes a connection with `too_many_pings` if the client pings more often than this. Half our own keepalive
@@ -230,6 +230,7 @@ class ApiServer(Api):
         Streams never finish by themselves, so the services that own them should ask their clients to disconnect first.
         """
         await self._health.enter_graceful_shutdown()
+        self.interceptor.send_streams.drain()
         await self._server.stop(grace_s)
         self.guard.stop()
 

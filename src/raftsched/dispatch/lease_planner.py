@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
 
+from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model import levels
@@ -127,6 +128,8 @@ class LeasePlanner:
         self._awake: dict[_Group, None] = {}
         # The groups that the latest plan with leases has asked for.
         self._asked: list[_Group] = []
+        # The number of due jobs that are being created; see `expect`.
+        self._to_fire = 0
         self._is_stopped = False
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
@@ -199,16 +202,17 @@ class LeasePlanner:
         self._is_stopped = True
 
     def expect(self, create: command_pb2.CreateJobs) -> None:
-        """Lets the next round fire and lease a single job whose create was just proposed, if it is due at once.
+        """Lets the next round fire and lease the one job of a create that precedes it, if that job is due.
 
-        On an idle node, the job then starts after one log entry instead of three. If it is not created after all, the
-        extra commands are harmless.
+        The job then starts after one log entry instead of three. If it is not created after all, the extra commands are
+        harmless.
         """
-        if len(create.jobs) != 1 or (job := create.jobs[0]).schedule or job.upstreams:
+        if (job := create.jobs[0]).schedule or job.upstreams or job.due_ms > self._clock.wall_ms():
             return
-        profile = command_pb2.Profile.FromString(create.profiles[job.profile])
-        if job.due_ms > self._clock.wall_ms() or self._machine.ready_by_queue.get(profile.queue):
+        profile = command_pb2.Profile.FromString(create.profiles[0])
+        if self._machine.ready_by_queue.get(profile.queue, 0) >= READY_ENOUGH:
             return
+        self._to_fire += 1
         groups = self._groups.get(profile.queue, {}).values()
         if able := [one for one in groups if one.available and one.handlers.takes(profile.handler, profile.namespace)]:
             group = min(able, key=attrgetter("served_s"))
@@ -230,7 +234,7 @@ class LeasePlanner:
         asked: list[_Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
-        room, expected, retries = _Room(LEASE_LIMIT, unpaced_limit), 0, 0
+        room, retries = _Room(LEASE_LIMIT, unpaced_limit), 0
         if 2 * self._granted < self._likely:
             # The streams that the previous plan left out have waited for a limit, and not for this node.
             self._full_since_s = math.inf
@@ -255,16 +259,16 @@ class LeasePlanner:
                 proposals += self._commands(group, shares, likely)
                 asked.append(group)
                 room.total -= likely
-                expected += coming
                 retries += is_retry
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
         self._likely, self._granted = LEASE_LIMIT - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
-        if expected:
+        if self._to_fire:
             # All shards are named, because a job's shard follows from its id, which is not assigned yet.
-            fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=expected)
-            proposals.insert(0, Proposal(command_pb2.Command(fire=fire), expected, _ignore))
+            fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=self._to_fire)
+            proposals.insert(0, Proposal(command_pb2.Command(fire=fire), self._to_fire, _ignore))
+            self._to_fire = 0
         return proposals
 
     def _note_waits(self, group: _Group, streams: Sequence[_Stream]) -> None:

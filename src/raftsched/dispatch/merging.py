@@ -1,4 +1,4 @@
-"""Merges the commands of many workers into a few, and gives each the result that it would have got alone."""
+"""Merges the commands of workers and senders into a few, and gives each the result that it would have got alone."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -8,9 +8,10 @@ from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.model.limits import DEDUP_BULK_MAX_REQUESTS
+from raftsched.model.limits import BATCH_MAX_BYTES, DEDUP_BULK_MAX_REQUESTS
+from raftsched.state.commands.create_many import MAX_REQUESTS
 from raftsched.state.commands.keep_notes import MAX_NOTES
-from raftsched.state.results import Acknowledged, KeysChanged, Rejected, Result
+from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, Rejected, Result
 from raftsched.store.id_columns import unpack_ids
 
 # The operations that wait for a round, each with the most that one command may carry, in the order of a round. That
@@ -25,8 +26,11 @@ MERGED_AT_ONCE = {
     "release": COMPLETED_AT_ONCE,
     "renew": 500,
     "close_session": 1,
+    # This is more than admission control lets in, so the sends of one call share a command, which keeps their order.
+    "create_jobs": MAX_REQUESTS,
 }
 MAX_MERGED_BYTES = 1 << 20
+_MAX_MERGED_CREATES_BYTES = BATCH_MAX_BYTES // 2
 
 
 def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[Proposal], None]) -> Iterator[Proposal]:
@@ -40,22 +44,33 @@ def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[
         started_ms = one.command.started.started_ms if operation == "started" else 0
         alike.setdefault((one.command.session, started_ms), []).append(one)
     for proposals in alike.values():
-        for part, serialized in _within_bounds(proposals, MERGED_AT_ONCE[operation]):
+        for part, serialized in _within_bounds(proposals, operation):
             if len(part) == 1:
                 yield part[0]
             else:
-                # Parsing concatenated messages merges them, which appends their repeated fields.
-                command = command_pb2.Command.FromString(b"".join(serialized))
+                command = _joined(operation, part, serialized)
                 yield Proposal(command, sum(one.ops for one in part), partial(_divide, part, propose_alone))
 
 
-def _within_bounds(proposals: Sequence[Proposal], most_ops: int) -> Iterator[tuple[list[Proposal], list[bytes]]]:
+def _joined(operation: str, proposals: Sequence[Proposal], serialized: Sequence[bytes]) -> command_pb2.Command:
+    if operation != "create_jobs":
+        # Parsing concatenated messages merges them, which appends their repeated fields.
+        return command_pb2.Command.FromString(b"".join(serialized))
+    joined = command_pb2.Command()
+    for command, _, _ in proposals:
+        joined.create_many.requests.add(create=command.create_jobs, trace=command.trace, audit=command.audit)
+    return joined
+
+
+def _within_bounds(proposals: Sequence[Proposal], operation: str) -> Iterator[tuple[list[Proposal], list[bytes]]]:
+    most_ops = MERGED_AT_ONCE[operation]
+    most_bytes = _MAX_MERGED_CREATES_BYTES if operation == "create_jobs" else MAX_MERGED_BYTES
     part: list[Proposal] = []
     serialized: list[bytes] = []
     ops = size_bytes = 0
     for one in proposals:
         data = one.command.SerializeToString()
-        if part and (ops + one.ops > most_ops or size_bytes + len(data) > MAX_MERGED_BYTES):
+        if part and (ops + one.ops > most_ops or size_bytes + len(data) > most_bytes):
             yield part, serialized
             part, serialized, ops, size_bytes = [], [], 0, 0
         part.append(one)
@@ -79,6 +94,9 @@ def _divide(originals: Sequence[Proposal], propose_alone: Callable[[Proposal], N
                 propose_alone(one)
             else:
                 one.on_result(Acknowledged(sorted(own)))
+    elif isinstance(result, CreatedEach):
+        for one, created in zip(originals, result.results, strict=True):
+            one.on_result(created)
     elif isinstance(result, KeysChanged):
         results = iter(result.results)
         completed = [[next(results) for _ in one.command.change_keys.completions] for one in originals]

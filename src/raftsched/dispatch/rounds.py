@@ -1,7 +1,7 @@
-"""Serves all of a node's workers in rounds.
+"""Serves all of a node's workers and single creates in rounds.
 
-A command costs about as much as a hundred executions, however small it is. So a *round* proposes everything that the
-workers have sent since the last round as one command for each operation (merging.py), followed by the leases for their
+A command costs about as much as a hundred executions, however small it is. So a *round* proposes everything that has
+arrived since the last round as one command for each operation (merging.py), followed by the leases for the workers'
 credit (lease_planner.py). These commands share a log entry, unless they exceed its size.
 
 The next round begins when this one has been applied. As in a group commit, an idle node therefore starts a round at
@@ -18,7 +18,10 @@ from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.load import FEW_STREAMS, Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, merge
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.model import levels
+from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
+from raftsched.store import keys
 
 # A round waits at most this long for the previous one, which may have been lost in a change of leader. Together with a
 # worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/deadlines.py).
@@ -29,11 +32,15 @@ TIMEOUT_S = 5.0 - LONGEST_WAIT_S
 # would use up all the time that is left.
 GAP_FRACTION = 0.35
 LONGEST_GAP_S = 0.05
+# The longest gap after a round with creates. Unlike a worker, a sender does nothing while it waits.
+LONGEST_SEND_GAP_S = 0.02
 # A gap gains nothing if few reports arrive in it. So it is at most this long for each report of the previous round.
 GAP_PER_REPORT_S = 0.002
 # Heartbeats alone are in no hurry. For them, each stream adds this much to the gap, up to a part of the session's TTL.
 HEARTBEAT_GAP_PER_STREAM_S = 0.0005
 HEARTBEAT_GAP_FRACTION = 0.02
+# Storing a new schedule costs as much as this many jobs.
+_SCHEDULE_OPS = 4
 
 
 @dataclass(slots=True, eq=False)
@@ -51,7 +58,7 @@ class _Round:
 
 
 class Rounds:
-    """Collects the workers' commands, and begins the rounds. Only the core thread changes it.
+    """Collects the commands, and begins the rounds. Only the core thread changes it.
 
     `_waiting` needs no bound of its own, because each stream and the API limit their commands in flight.
 
@@ -69,20 +76,34 @@ class Rounds:
         self._waiting: dict[str, list[Proposal]] = {}
         # When the first of them arrived that is no heartbeat; infinite if there is none.
         self._waiting_since_s = math.inf
+        # When the last of the waiting creates times out.
+        self._creates_deadline_s = -math.inf
         self._in_flight: list[_Round] = []
         # When the latest round began, and when `step` last ran.
         self._began_s = self._stepped_s = -math.inf
-        # The number of commands that workers had sent for the latest round.
-        self._reports = 0
+        # The bound on the gap that follows from the contents of the latest round.
+        self._longest_gap_s = 0.0
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
         # call `step` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
 
-    def add(self, proposal: Proposal) -> bool:
-        """Keeps a command for the next round. Returns False if rounds do not carry its operation."""
+    def add(self, proposal: Proposal, timeout_s: float = TIMEOUT_S) -> bool:
+        """Keeps a command for the next round. Returns False if rounds do not carry it.
+
+        A round's creates get the longest of their timeouts, and all other commands get TIMEOUT_S.
+        """
         command = proposal.command
         if (operation := command.WhichOneof("op") or "") not in MERGED_AT_ONCE:
             return False
+        if operation == "create_jobs":
+            if command.HasField("naming") or not is_single(create := command.create_jobs):
+                return False
+            self.planner.expect(create)
+            if self._machine.level < levels.LEVEL_5:
+                return False
+            self._creates_deadline_s = max(self._creates_deadline_s, self._clock.monotonic() + timeout_s)
+            if extra_ops := _SCHEDULE_OPS * len(create.schedules) + len(create.jobs[0].upstreams) // keys.ID_BYTES:
+                proposal = proposal._replace(ops=proposal.ops + extra_ops)
         if command.session and self._machine.has_leases_of(command):
             # The restriction to one session would change nothing, and would keep the command from being merged.
             command.session = 0
@@ -131,7 +152,7 @@ class Rounds:
         """Returns the least time from the beginning of the latest round to the next."""
         if self._in_flight:
             return LONGEST_WAIT_S
-        return min(self.load.interval_ms / 1000 * GAP_FRACTION, self._reports * GAP_PER_REPORT_S, LONGEST_GAP_S)
+        return min(self.load.interval_ms / 1000 * GAP_FRACTION, self._longest_gap_s)
 
     def _heartbeat_gap_s(self) -> float:
         gap_s = (self.planner.stream_count - FEW_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
@@ -139,7 +160,8 @@ class Rounds:
 
     def _begin(self, leases: list[Proposal], now_s: float) -> None:
         waiting, self._waiting = self._waiting, {}
-        self._reports = sum(map(len, waiting.values()))
+        longest_s = LONGEST_SEND_GAP_S if "create_jobs" in waiting else LONGEST_GAP_S
+        self._longest_gap_s = min(sum(map(len, waiting.values())) * GAP_PER_REPORT_S, longest_s)
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
             for one in waiting["renew"]:
@@ -156,7 +178,10 @@ class Rounds:
         self._in_flight.append(begun)
         self._began_s, self._waiting_since_s = now_s, math.inf
         for command, ops, on_result in proposals + leases:
-            self._submit(command, ops, partial(self._on_result, begun, on_result), timeout_s=TIMEOUT_S)
+            is_create = command.WhichOneof("op") in ("create_jobs", "create_many")
+            timeout_s = self._creates_deadline_s - now_s if is_create else TIMEOUT_S
+            self._submit(command, ops, partial(self._on_result, begun, on_result), timeout_s=timeout_s)
+        self._creates_deadline_s = -math.inf
 
     def _on_result(self, own: _Round, on_result: Callable[[Result], None], result: Result) -> None:
         own.finished.append(partial(on_result, result))

@@ -471,3 +471,7 @@ class ImpossibleState(RaftschedError):
 
     code = Code.INTERNAL
     reason = "IMPOSSIBLE_STATE"
+
+
+# These errors stop the node when the state machine raises them. All others reject the command.
+FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)

@@ -22,7 +22,7 @@ from raftsched.dispatch.pending import OnResult
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import NodeNotReady, NoQuorum, RaftschedError, TooManyRequests
+from raftsched.model.errors import NodeNotReady, NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock_rewind import time_for_requests_ms
 from raftsched.node.config import NodeConfig
@@ -179,7 +179,7 @@ class Core:
         self._wake()
 
     def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:
-        """Like `post`, for a worker's message. It wakes the core thread only if a round could begin sooner for that."""
+        """Like `post`, for work of a round. It wakes the core thread only if a round could begin sooner for that."""
         # The core thread sets the flags before it looks at the inbox, so in this order no wake-up is missed.
         self._inbox.put(call)
         if self.rounds.wakes_for_heartbeats if is_heartbeat else self.rounds.wakes_for_work:
@@ -238,11 +238,19 @@ class Core:
                 self.call_on_loop(partial(_resolve, future, [results[position] for position in range(len(commands))]))
 
         def propose() -> None:
-            for number, command in enumerate(commands):
+            for number, command in enumerate(() if future.done() else commands):
                 self._engine.submit_for_caller(command, 1, partial(on_result, number), timeout_s=timeout_s)
 
-        self.post(propose)
-        return await future
+        def expire() -> None:
+            # A round's command may have the later deadline of another caller.
+            _resolve(future, [results.get(at) or (Rejected(OutcomeUnknown()), None) for at in range(len(commands))])
+
+        self.post_for_round(propose, is_heartbeat=False)
+        timer = self._loop.call_later(timeout_s, expire)
+        try:
+            return await future
+        finally:
+            timer.cancel()
 
     async def read_barrier(self) -> int:
         """Waits until this node has applied every write that was acknowledged anywhere before this call.

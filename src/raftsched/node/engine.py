@@ -266,13 +266,12 @@ class Engine:
     ) -> None:
         """Like `submit`, for a client's call: fails at once with NoQuorum after LEADERLESS_TIMEOUT_S without a leader.
 
-        A worker's command waits for the next round (dispatch/rounds.py), and gets that round's timeout.
+        A worker's command or a single create waits for the next round, and gets its timeout (`Rounds.add`).
         """
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
-        elif self._diverged or self._closing or not self.rounds.add(Proposal(command, ops, on_result)):
+        elif self._diverged or self._closing or not self.rounds.add(Proposal(command, ops, on_result), timeout_s):
             self.submit(command, ops, on_result, timeout_s=timeout_s)
-            self.rounds.planner.expect(command.create_jobs)
 
     @property
     def _is_leaderless(self) -> bool:

@@ -21,7 +21,14 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
+from raftsched.model.errors import (
+    FATAL,
+    ClockUnsure,
+    ImpossibleState,
+    InvalidField,
+    RaftschedError,
+    StoreCorrupt,
+)
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import announce, deadlines, family_walks, pause_migration, sweep, workflow_operations
@@ -52,11 +59,10 @@ from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
-_FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token has the entry's index in its high bits, and a counter in its low bits. Each command of the entry uses
-# one value of that counter, and LeaseMany one for each lease.
+# one value of that counter, LeaseMany one for each lease, and CreateMany one more for each audit record.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
 _DEPENDENCY_WORK_HANDLERS = {
@@ -243,7 +249,7 @@ class Machine:
             else:
                 result = apply(context, getattr(command, name))
             context.flush()
-        except _FATAL:
+        except FATAL:
             raise
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in {name}") from error

@@ -49,9 +49,9 @@ class KeyConflict:
 
 @dataclass(frozen=True, slots=True)
 class CreatedEach:
-    """The result of CreateEach, which merges concurrent creates: one result for each job, in the command's order."""
+    """The result of CreateMany or CreateEach: one result for each request, in the command's order."""
 
-    results: Sequence[JobsCreated | KeyConflict]
+    results: "Sequence[JobsCreated | KeyConflict | Rejected]"
 
 
 @dataclass(frozen=True, slots=True)

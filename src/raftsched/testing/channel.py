@@ -8,7 +8,7 @@ from typing import Any, NoReturn, Self
 
 import grpc
 
-from raftsched.api.executions.worker_service import END_OF_STREAM
+from raftsched.api.calls.grpc_types import END_OF_STREAM
 from raftsched.client.transport import blocking
 from raftsched.testing.node import LocalNode
 

@@ -497,6 +497,32 @@ class BulkCreateJobsResponse(_message.Message):
     outcomes: _containers.RepeatedCompositeFieldContainer[CreateOutcome]
     def __init__(self, outcomes: _Optional[_Iterable[_Union[CreateOutcome, _Mapping]]] = ...) -> None: ...
 
+class SendJobsRequest(_message.Message):
+    __slots__ = ("sends", "timeout_ms")
+    SENDS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    sends: _containers.RepeatedCompositeFieldContainer[Send]
+    timeout_ms: int
+    def __init__(self, sends: _Optional[_Iterable[_Union[Send, _Mapping]]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class Send(_message.Message):
+    __slots__ = ("request", "traceparent", "tracestate", "id_only")
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
+    TRACESTATE_FIELD_NUMBER: _ClassVar[int]
+    ID_ONLY_FIELD_NUMBER: _ClassVar[int]
+    request: CreateJobRequest
+    traceparent: str
+    tracestate: str
+    id_only: bool
+    def __init__(self, request: _Optional[_Union[CreateJobRequest, _Mapping]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., id_only: bool = ...) -> None: ...
+
+class SendJobsResponse(_message.Message):
+    __slots__ = ("outcomes",)
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    outcomes: _containers.RepeatedCompositeFieldContainer[CreateOutcome]
+    def __init__(self, outcomes: _Optional[_Iterable[_Union[CreateOutcome, _Mapping]]] = ...) -> None: ...
+
 class CreateOutcome(_message.Message):
     __slots__ = ("created", "error")
     CREATED_FIELD_NUMBER: _ClassVar[int]

@@ -1,9 +1,10 @@
 # Generated from raftsched/v1/job.proto by proto/generate.py. DO NOT EDIT!
 COMMENTS = {
-    'raftsched.v1.JobService': 'A job says what to run and when. Every node accepts every call.\n\nErrors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input, google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.',
+    'raftsched.v1.JobService': 'A job says what to run and when. Every node accepts every call.\n\nErrors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input, google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the ErrorInfo\'s `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.',
     'raftsched.v1.JobService.CreateJob': "Registers one job. Durable on a quorum's disks when this returns.",
     'raftsched.v1.JobService.BatchCreateJobs': 'Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.',
     'raftsched.v1.JobService.BulkCreateJobs': 'Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails and is deduplicated as if it had been sent alone.',
+    'raftsched.v1.JobService.SendJobs': "Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles one message at a time, and responds to each in order. It checks the stream's token again for each message. If it ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect. Any other status is the error of all sends of the oldest such message. Since 0.5.0.",
     'raftsched.v1.JobService.GetJob': 'Returns a job, by id or by name.',
     'raftsched.v1.JobService.ListJobs': 'Lists the jobs that match a filter. A page may be short; see SearchProgress.',
     'raftsched.v1.JobService.CancelJob': 'Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.',
@@ -151,6 +152,11 @@ COMMENTS = {
     'raftsched.v1.BatchCreateJobsResponse.merged': 'CreateJobResponse.merged for each job, or empty if none was merged. Keys are decided in the order of the request.',
     'raftsched.v1.BulkCreateJobsRequest.requests': '1–1,000, up to 1 MiB together.',
     'raftsched.v1.BulkCreateJobsResponse.outcomes': 'One for each request, in the same order.',
+    'raftsched.v1.SendJobsRequest.sends': "1–1,000, up to 1 MiB together. Each is authorized, counted against the caller's rate, and created by itself.",
+    'raftsched.v1.SendJobsRequest.timeout_ms': 'How long the caller waits for the response. 0 means no limit.',
+    'raftsched.v1.Send.traceparent': "The W3C trace context, which a unary call has in its headers. The stream's headers do not count.",
+    'raftsched.v1.Send.id_only': 'If true, the job in the response has only its id, which is faster.',
+    'raftsched.v1.SendJobsResponse.outcomes': 'One for each send, in the same order.',
     'raftsched.v1.CreateError': 'The error that CreateJob would have returned: google.rpc.Status, field by field.',
     'raftsched.v1.ReadOptions': 'The consistency of a read. Without options, a read may return stale data, but it is never served by a node that has no state yet.',
     'raftsched.v1.ReadOptions.linearizable': 'Sees every change that was confirmed anywhere before this call. Costs one round trip to the quorum.',

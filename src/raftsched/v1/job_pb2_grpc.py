@@ -29,8 +29,9 @@ class JobServiceStub(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     def __init__(self, channel):
@@ -53,6 +54,11 @@ class JobServiceStub(object):
                 '/raftsched.v1.JobService/BulkCreateJobs',
                 request_serializer=raftsched_dot_v1_dot_job__pb2.BulkCreateJobsRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_job__pb2.BulkCreateJobsResponse.FromString,
+                _registered_method=True)
+        self.SendJobs = channel.stream_stream(
+                '/raftsched.v1.JobService/SendJobs',
+                request_serializer=raftsched_dot_v1_dot_job__pb2.SendJobsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_job__pb2.SendJobsResponse.FromString,
                 _registered_method=True)
         self.GetJob = channel.unary_unary(
                 '/raftsched.v1.JobService/GetJob',
@@ -115,8 +121,9 @@ class JobServiceServicer(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     def CreateJob(self, request, context):
@@ -136,6 +143,16 @@ class JobServiceServicer(object):
     def BulkCreateJobs(self, request, context):
         """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
         and is deduplicated as if it had been sent alone.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SendJobs(self, request_iterator, context):
+        """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+        one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+        ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+        Any other status is the error of all sends of the oldest such message. Since 0.5.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -238,6 +255,11 @@ def add_JobServiceServicer_to_server(servicer, server):
                     request_deserializer=raftsched_dot_v1_dot_job__pb2.BulkCreateJobsRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_job__pb2.BulkCreateJobsResponse.SerializeToString,
             ),
+            'SendJobs': grpc.stream_stream_rpc_method_handler(
+                    servicer.SendJobs,
+                    request_deserializer=raftsched_dot_v1_dot_job__pb2.SendJobsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_job__pb2.SendJobsResponse.SerializeToString,
+            ),
             'GetJob': grpc.unary_unary_rpc_method_handler(
                     servicer.GetJob,
                     request_deserializer=raftsched_dot_v1_dot_job__pb2.GetJobRequest.FromString,
@@ -305,8 +327,9 @@ class JobService(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     @staticmethod
@@ -380,6 +403,33 @@ class JobService(object):
             '/raftsched.v1.JobService/BulkCreateJobs',
             raftsched_dot_v1_dot_job__pb2.BulkCreateJobsRequest.SerializeToString,
             raftsched_dot_v1_dot_job__pb2.BulkCreateJobsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SendJobs(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/raftsched.v1.JobService/SendJobs',
+            raftsched_dot_v1_dot_job__pb2.SendJobsRequest.SerializeToString,
+            raftsched_dot_v1_dot_job__pb2.SendJobsResponse.FromString,
             options,
             channel_credentials,
             insecure,

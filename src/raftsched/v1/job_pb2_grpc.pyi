@@ -30,8 +30,9 @@ class JobServiceStub:
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     @_typing.overload
@@ -45,6 +46,12 @@ class JobServiceStub:
     BulkCreateJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]
     """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
     and is deduplicated as if it had been sent alone.
+    """
+    SendJobs: _grpc.StreamStreamMultiCallable[_job_pb2.SendJobsRequest, _job_pb2.SendJobsResponse]
+    """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+    one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+    ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+    Any other status is the error of all sends of the oldest such message. Since 0.5.0.
     """
     GetJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]
     """Returns a job, by id or by name."""
@@ -78,8 +85,9 @@ class JobServiceAsyncStub(JobServiceStub):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -90,6 +98,12 @@ class JobServiceAsyncStub(JobServiceStub):
     BulkCreateJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]  # type: ignore[assignment]
     """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
     and is deduplicated as if it had been sent alone.
+    """
+    SendJobs: _aio.StreamStreamMultiCallable[_job_pb2.SendJobsRequest, _job_pb2.SendJobsResponse]  # type: ignore[assignment]
+    """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+    one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+    ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+    Any other status is the error of all sends of the oldest such message. Since 0.5.0.
     """
     GetJob: _aio.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]  # type: ignore[assignment]
     """Returns a job, by id or by name."""
@@ -122,8 +136,9 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
-    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED, but not before the
+    ErrorInfo's `retry_after_ms`, if it has one. The reason DISKS_NEARLY_FULL affects only calls that add work, and
+    persists until disk space is freed.
     """
 
     @_abc_1.abstractmethod
@@ -150,6 +165,18 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_job_pb2.BulkCreateJobsResponse, _abc.Awaitable[_job_pb2.BulkCreateJobsResponse]]:
         """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
         and is deduplicated as if it had been sent alone.
+        """
+
+    @_abc_1.abstractmethod
+    def SendJobs(
+        self,
+        request_iterator: _MaybeAsyncIterator[_job_pb2.SendJobsRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_job_pb2.SendJobsResponse], _abc.AsyncIterator[_job_pb2.SendJobsResponse]]:
+        """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
+        one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
+        ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
+        Any other status is the error of all sends of the oldest such message. Since 0.5.0.
         """
 
     @_abc_1.abstractmethod

@@ -18,10 +18,13 @@ from grpc_status import rpc_status
 from raftsched.api.ports import ResultReader
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
+from raftsched.dispatch.merging import merge
+from raftsched.dispatch.ports import Proposal
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import DisksNearlyFull, NoQuorum, RaftschedError
 from raftsched.model.tick_search import TickSearch
+from raftsched.state.commands.create_many import is_single
 from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Rejected, Result, SessionOpened
 from raftsched.store import id_columns, keys
@@ -92,10 +95,20 @@ class LocalCore:
     ) -> Sequence[tuple[Result, R | None]]:
         assert timeout_s >= 0
         responses: list[tuple[Result, R | None]] = []
-        for command in commands:
-            result = self.apply(command) if self.has_quorum else Rejected(NoQuorum())
+
+        def on_result(result: Result) -> None:
             refused = isinstance(result, Rejected)
             responses.append((result, None if refused else on_applied(self.machine.view(), result)))
+
+        def propose(one: Proposal) -> None:
+            one.on_result(self.apply(one.command) if self.has_quorum else Rejected(NoQuorum()))
+
+        proposals = [Proposal(command, 1, on_result) for command in commands]
+        are_single = all(is_single(one.create_jobs) and not one.HasField("naming") for one in commands)
+        if are_single and self.machine.level >= levels.LEVEL_5:
+            proposals = [*merge("create_jobs", proposals, propose)]
+        for one in proposals:
+            propose(one)
         self.submitted += len(commands)
         await self._notify_waiters()
         return responses

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api.jobs.create_batcher import read_created
+from raftsched.api.jobs.creator import read_created
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.engine import Engine
 from raftsched.state.queries.jobs import JobRecord
@@ -35,6 +35,7 @@ def granted(engine: Engine) -> list[Leased]:
 def create(engine: Engine, *, in_ms: int = 0, **settings: str) -> tuple[int, JobRecord]:
     """Returns the number of commands that were proposed together, and the job id in the caller's response."""
     command = command_pb2.Command(create_jobs=create_command(1, due_ms=engine.clock.wall_ms() + in_ms, **settings))
+    command.create_jobs.key, command.create_jobs.fingerprint = str(engine.machine.counters.jobs), bytes(16)
     found: list[JobRecord | None] = []
     before = engine.proposals_pending
     engine.submit_for_caller(
@@ -57,9 +58,9 @@ def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
 
 
 @pytest.mark.usefixtures("granted")
-def test_a_later_job_and_a_job_without_a_worker_begin_no_round(engine: Engine) -> None:
+def test_a_later_job_is_not_fired_and_a_job_without_a_worker_is_not_leased(engine: Engine) -> None:
     assert create(engine, in_ms=60_000)[0] == 1
-    assert create(engine, queue="unserved")[0] == 1
+    assert create(engine, queue="unserved")[0] == 2
 
 
 @pytest.mark.usefixtures("granted")
@@ -78,7 +79,7 @@ def test_the_lease_goes_to_a_worker_of_the_jobs_namespace(engine: Engine) -> Non
         engine.rounds.planner.credit(stream, 10)
     create(engine, namespace="shop")
     assert (len(leases["bank"]), len(leases["shop"])) == (0, 1)
-    assert create(engine, namespace="unserved")[0] == 1
+    assert create(engine, namespace="unserved")[0] == 2
 
 
 def test_a_limit_still_applies_and_the_loops_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:

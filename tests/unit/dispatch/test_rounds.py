@@ -15,10 +15,10 @@ from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
 from raftsched.dispatch.worker_messages import release_command, renew_command, started_command
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.errors import InvalidField
-from raftsched.state.results import Acknowledged, KeysChanged, Leased, Rejected, Result
+from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.v1 import limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
-from tests.unit.state.support.machines import QUEUE, Node, ack_command
+from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 
 
 class Setup:
@@ -267,3 +267,18 @@ def test_a_limited_tenant_with_many_queues_causes_few_empty_leases_and_runs_in_e
         node.do(ack_command(setup.granted[-1].token, setup.granted[-1].executions))
     assert max(commands[1:5]) <= RETRIES_AT_ONCE + 1
     assert len({leased.session for leased in setup.granted}) == len(queues)
+
+
+def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup) -> None:
+    setup.connect(5, 20)
+    creates = [create_command(key=str(number), names=[f"n{number % 99}"]) for number in range(100)]
+    results = [setup.add(Command(create_jobs=create)) for create in creates]
+    assert setup.run() == ["create_many", "fire", "lease_many"]
+    assert [type(result) for (result,) in results] == [JobsCreated] * 99 + [Rejected]
+    assert sum(len(leased.executions) for leased in setup.granted) == 99
+
+
+def test_creates_are_not_merged_below_level_5(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=4)
+    with closing(node.machine):
+        assert not Setup(node).rounds.add(Proposal(Command(create_jobs=create_command(key="a")), 1, [].append))

@@ -267,7 +267,7 @@ class Guard:
 
     async def unary(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         """Authorizes and runs a unary call, and returns the part of the response that the caller may see."""
-        if self._was_current and not self.knows_tokens and self.mode_for(context) == ACCESS_MODE_OPEN:
+        if self._is_open(context):
             return await behaviour(request, context)
         call = await self.admit(method, context, request)
         access_state, grant = self._core.machine.access, call.binding
@@ -288,6 +288,23 @@ class Guard:
             # authorization, so authorize and read again.
             return await self.unary(method, behaviour, request, context)
         return response
+
+    async def in_parts(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+        """Identifies the caller of a call that carries independent writes. `behaviour` passes each to `admit_part`."""
+        if self._is_open(context):
+            return await behaviour(request, context)
+        call = await self._identify_call(method, context)
+        if call.identity.grant is None:
+            await self.authorize(call, None)
+        return await behaviour(request, cast("RpcContext", call))
+
+    async def admit_part(self, call: Call, request: Message | None) -> None:
+        """Like `admit`, for a caller that has been identified."""
+        await self.authorize(call, request)
+        self._check_quota(call, lambda grant: self._quotas.count_call(call.caller, grant, monotonic()))
+
+    def _is_open(self, context: RpcContext) -> bool:
+        return self._was_current and not self.knows_tokens and self.mode_for(context) == ACCESS_MODE_OPEN
 
     async def _observe_response(self, call: Call, request: Any, response: Any) -> None:
         """Records the call if ENFORCE would not have given it this response."""
@@ -311,8 +328,7 @@ class Guard:
         caller's namespace. If the check needs a linearizable read, also raises the errors of `CoreGate.wait_readable`.
         """
         call = await self._identify_call(method, context)
-        await self.authorize(call, request)
-        self._check_quota(call, lambda grant: self._quotas.count_call(call.caller, grant, monotonic()))
+        await self.admit_part(call, request)
         return call
 
     def _check_quota(self, call: Call, check: Callable[[Grant], None]) -> None:
@@ -327,7 +343,7 @@ class Guard:
             self.record(call, str(error))
 
     async def preview(self, method: str, context: RpcContext) -> Call:
-        """Checks only the caller's role, so that the HTTP port can refuse a call before it reads the request body."""
+        """Checks only the caller's role, so that a call can be refused before its request is read."""
         call = await self._identify_call(method, context, waits=False)
         if call.mode == ACCESS_MODE_ENFORCE:
             await self.authorize(call, None)

@@ -38,6 +38,7 @@ _ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
 # The HTTP metrics endpoint is authorized like a method.
 METRICS = "/metrics"
 CONNECT = "/raftsched.v1.WorkerService/Connect"
+SEND_JOBS = "/raftsched.v1.JobService/SendJobs"
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
 # serving.
@@ -49,7 +50,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _STOP: "PauseJob CancelJob CancelJobsByKey",
         _START: "ResumeJob TriggerJob",
         _EDIT: "DeleteJob",
-        _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs UpdateJob RescheduleJob",
+        _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs SendJobs UpdateJob RescheduleJob",
     },
     "Execution": {
         # Workers may call this too, because handlers read the results of their upstream jobs.

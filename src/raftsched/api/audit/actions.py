@@ -187,7 +187,6 @@ def _access_mode(change: grants_pb2.SetAccessMode, _store: Store) -> AuditRecord
 # api/cluster/service.py.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
-    "create_each": ("job.create", lambda each, store: _create(each.create, store)),
     "update_job": ("job.update", _update),
     "reschedule_job": ("job.reschedule", _reschedule),
     "pause_job": ("job.pause", _record_fields("note")),

@@ -13,4 +13,7 @@ else:
     Handler = grpc.RpcMethodHandler
     Interceptor = grpc.aio.ServerInterceptor
 
-__all__ = ["Handler", "Interceptor", "RpcContext"]
+# Looked up by name because grpc's type stubs lack it.
+END_OF_STREAM = vars(grpc.aio)["EOF"]
+
+__all__ = ["END_OF_STREAM", "Handler", "Interceptor", "RpcContext"]

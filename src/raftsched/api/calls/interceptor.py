@@ -21,9 +21,10 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
-from raftsched.api.access.required_roles import UNCHECKED_PREFIX
+from raftsched.api.access.required_roles import SEND_JOBS, UNCHECKED_PREFIX
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
+from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (
@@ -69,6 +70,7 @@ class CallInterceptor(Interceptor):
         self._max_calls = max_calls
         self._calls = 0
         self.meters = CallMeters()
+        self.send_streams = SendStreams(self.meters)
         # Maps each method to its original handler and the wrapped handler. Only existing methods are cached, so the
         # size is bounded.
         self._wrapped: dict[str, tuple[Handler, Handler]] = {}
@@ -89,6 +91,8 @@ class CallInterceptor(Interceptor):
 
     def _wrap(self, handler: Handler, method: str) -> Handler:
         make, behaviour = _parts(handler)
+        if method == SEND_JOBS:
+            return self._wrap_sends(handler, behaviour)
         checked = not handler.request_streaming and method.startswith(PUBLIC_PREFIX)
         counted = checked and not handler.response_streaming
 
@@ -115,6 +119,24 @@ class CallInterceptor(Interceptor):
         if not handler.request_streaming:
             deserializer = _returning_errors(deserializer, MAX_REQUEST_BYTES.get(method, MAX_OTHER_REQUEST_BYTES))
         return make(wrapped, request_deserializer=deserializer, response_serializer=handler.response_serializer)
+
+    def _wrap_sends(self, handler: Handler, behaviour: Behaviour) -> Handler:
+        """Wraps SendJobs, whose `behaviour` handles one message."""
+        if self._access is not None:
+            behaviour = partial(self._access.in_parts, SEND_JOBS, behaviour)
+
+        async def call(request: Any, context: RpcContext) -> Any:
+            with _Admission(self):
+                return await behaviour(request, context)
+
+        async def wrapped(_requests: Any, context: RpcContext) -> None:
+            async with self._map_errors(context, SEND_JOBS):
+                if self._access is not None:
+                    await self._access.preview(SEND_JOBS, context)
+                await self.send_streams.serve(call, context)
+
+        deserializer = _returning_errors(handler.request_deserializer, MAX_OTHER_REQUEST_BYTES)
+        return _parts(handler)[0](wrapped, deserializer, handler.response_serializer)
 
     @property
     def calls(self) -> int:
@@ -244,9 +266,8 @@ def _returning_errors(deserializer: Callable[[bytes], Any] | None, max_bytes: in
 def log_refusal(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
     """Writes a failed call to the access log. `began_s` is the monotonic time at which the call started."""
     level = logging.WARNING if error.code in SERVER_FAULTS else logging.INFO
-    if isinstance(error, DisksNearlyFull):
-        # The node has already logged once that the disks are nearly full. A line per call would use up the remaining
-        # space.
+    if isinstance(error, DisksNearlyFull) or "retry_after_ms" in error.metadata:
+        # The node has already logged that it lacks space or time. A line per call would use up the rest.
         level = logging.DEBUG
     _log_failure(context, method, began_s, level=level, code=error.code.name, reason=error.reason, field=error.field)
 

@@ -17,7 +17,13 @@ def trace_of(context: RpcContext) -> str:
     """
     metadata = context.invocation_metadata() or ()
     parents = [str(value) for key, value in metadata if key == "traceparent"]
-    if len(parents) != 1 or not (match := _TRACEPARENT.fullmatch(parents[0].strip())):
+    if len(parents) != 1:
         return ""
-    state = ",".join(str(value) for key, value in metadata if key == "tracestate")
+    return joined_trace(parents[0], ",".join(str(value) for key, value in metadata if key == "tracestate"))
+
+
+def joined_trace(parent: str, state: str) -> str:
+    """Like `trace_of`, for the values of the two headers."""
+    if not (match := _TRACEPARENT.fullmatch(parent.strip())):
+        return ""
     return f"00-{match[1]} {state if _TRACESTATE.fullmatch(state) else ''}".rstrip()

@@ -7,10 +7,8 @@ itself (sessions, leases and acknowledgements) is in `dispatch/worker_stream.py`
 import asyncio
 from typing import Any
 
-import grpc
-
 from raftsched.api.access.guard import call_of
-from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
 from raftsched.api.calls.validate import check_hello
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import StreamCore, WorkerSettings, WorkerStream
@@ -19,8 +17,6 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.open_files import WANTED_OPEN_FILES
 from raftsched.v1 import worker_pb2_grpc
 
-# Looked up by name because grpc's type stubs lack it.
-END_OF_STREAM = vars(grpc.aio)["EOF"]
 # How long a new stream may take to send Hello, its first message, and how long a closing stream may take to receive the
 # confirmations of its last results.
 HELLO_TIMEOUT_S = 10.0

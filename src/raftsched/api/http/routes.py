@@ -123,7 +123,7 @@ ROUTES = (
 )
 
 # The RPCs without a route, each with the reason.
-EXCLUDED = {"Worker.Connect": "A worker's session is a stream in both directions, which HTTP/1.1 cannot carry."}
+EXCLUDED = dict.fromkeys(("Worker.Connect", "Job.SendJobs"), "HTTP/1.1 cannot carry a stream in both directions.")
 
 
 def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:

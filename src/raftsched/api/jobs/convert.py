@@ -40,6 +40,7 @@ from raftsched.model import cron_input, limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.job_settings import SETTINGS
 from raftsched.model.schedule import first_interval_tick
+from raftsched.state.rules.job_keys.checks import set_keys
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2
@@ -219,7 +220,7 @@ class CommandBuilder:
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(length_prefixed(shared))
         if any(self._job_keys):
-            job_keys.set_keys(create, self._job_keys, self._key_policies)
+            set_keys(create, self._job_keys, self._key_policies)
             # No key contains a line break.
             self._fingerprint.update(length_prefixed("\n".join(self._job_keys).encode()))
             self._fingerprint.update(bytes(map(len, self._key_policies)) + b"".join(self._key_policies))

@@ -1,8 +1,7 @@
 """Builds the command for a request that creates jobs, for JobService and WorkflowService.
 
 `convert.py` and `packed_batch.py` do the conversion. This module chooses between them, moves expensive conversions to a
-thread, and handles retries of requests that are no longer valid. It also merges independent creates of one job each
-into one CreateEach command.
+thread, and handles retries of requests that are no longer valid.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,7 +12,6 @@ from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
-from raftsched.api.jobs.job_keys import set_keys
 from raftsched.api.jobs.packed_batch import packed_command
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
@@ -22,7 +20,6 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, or_empty
 from raftsched.state.rules.requests.idempotency_keys import first_used_ms
-from raftsched.store import keys
 from raftsched.v1 import job_pb2
 
 # Requests with at least this many jobs are converted on a thread, so that the event loop can still handle heartbeats.
@@ -98,7 +95,7 @@ async def creation_command(
     try:
         return await _run(made_now, jobs)
     except InvalidField:
-        if not jobs or not request_id:
+        if not request_id or not any(job.WhichOneof("schedule") in ("cron", "interval") for job in jobs):
             raise
         await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         with store.read() as view:
@@ -111,34 +108,3 @@ async def creation_command(
 
 async def _run(make: Callable[[], command_pb2.Command], jobs: Sequence[job_pb2.Job]) -> command_pb2.Command:
     return await run_until_abandoned(make) if len(jobs) >= THREAD_FROM_JOBS or has_exclusions(jobs) else make()
-
-
-def is_plain(command: command_pb2.Command) -> bool:
-    """Whether a one-job command can be merged into a CreateEach: the job is a one-off without a name or upstreams."""
-    create = command.create_jobs
-    (job,) = create.jobs
-    return not (create.schedules or job.name or job.upstreams)
-
-
-def merge_creates(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
-    """Merges commands that pass `is_plain` into one CreateEach command, in which each create succeeds or
-    fails alone.
-    """
-    numbers: dict[bytes, int] = {}
-    together = command_pb2.Command()
-    add = together.create_each.create.jobs.add
-    for command in commands:
-        job, (profile,) = command.create_jobs.jobs[0], command.create_jobs.profiles
-        new = add(profile=numbers.setdefault(profile, len(numbers)), due_ms=job.due_ms, payload=job.payload)
-        if job.labels:
-            new.labels.update(job.labels)
-    together.create_each.create.profiles.extend(numbers)
-    creates = [command.create_jobs for command in commands]
-    together.create_each.create.delayed.extend(at for at, one in enumerate(creates) if one.delayed)
-    together.create_each.keys = b"".join([keys.idempotency(one.key_namespace, one.key) for one in creates])
-    together.create_each.fingerprints = b"".join([one.fingerprint for one in creates])
-    if any(one.HasField("job_keys") for one in creates):
-        keyed = [one.job_keys for one in creates]
-        policies = [one.policies[0].SerializeToString() if one.keys else b"" for one in keyed]
-        set_keys(together.create_each.create, [one.keys[0] if one.keys else "" for one in keyed], policies)
-    return together

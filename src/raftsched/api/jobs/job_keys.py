@@ -63,15 +63,6 @@ def refuse_key(job: job_pb2.Job, kind: str = "a workflow step or a declared job"
     checked_policy(job)
 
 
-def set_keys(create: command_pb2.CreateJobs, keys: Sequence[str], policies: Sequence[bytes]) -> None:
-    """Stores each job's key and serialized policy in the command. Both are empty for a job without a key."""
-    positions = {policy: position for position, policy in enumerate(dict.fromkeys(policies))}
-    create.job_keys.keys.extend(keys)
-    create.job_keys.policies.extend(map(command_pb2.KeyPolicy.FromString, positions))
-    if len(positions) > 1:
-        create.job_keys.positions.extend(map(positions.__getitem__, policies))
-
-
 def batch_cost(create: command_pb2.CreateJobs, jobs: Sequence[job_pb2.Job]) -> int:
     """Estimates the cost of applying a batch, in plain creates. Raises InvalidField if it has too many keys."""
     count, most = len(create.job_keys.keys), limits.BATCH_MAX_KEYS

@@ -1,46 +1,41 @@
 """JobService: creates, reads, lists and cancels jobs, and previews schedules.
 
-There are three ways to create jobs. CreateJob creates one. BatchCreateJobs creates many atomically, under one request
-id. BulkCreateJobs carries many independent CreateJob requests, each with its own outcome. The methods that change an
-existing job are in `lifecycle.py`.
+BatchCreateJobs creates many jobs atomically, under one request id. CreateJob creates one, and BulkCreateJobs and
+SendJobs carry many such requests; `creator.py` does the work. Existing jobs are changed in `lifecycle.py`.
 """
 
 import asyncio
+import copy
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
-from functools import partial
+from collections.abc import Callable, Sequence
 from time import monotonic
 
+from raftsched.api.access.guard import call_of
 from raftsched.api.access.key_scope import allowed_queues
+from raftsched.api.access.required_roles import SEND_JOBS
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
+from raftsched.api.calls.trace_context import joined_trace
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.convert import job_difference
-from raftsched.api.jobs.create_batcher import CreateBatcher, create_each, read_created
-from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command, is_plain
-from raftsched.api.jobs.equivalent_retries import describes_jobs
-from raftsched.api.jobs.job_keys import batch_cost, cancel_command
-from raftsched.api.jobs.lifecycle import JobLifecycle, require_job, single_job_field
+from raftsched.api.jobs.creator import Creator, Outcome, Send
+from raftsched.api.jobs.job_keys import cancel_command
+from raftsched.api.jobs.lifecycle import JobLifecycle, require_job
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import counts_message, job_message
-from raftsched.api.jobs.names import checked_name, id_of, resolve_job, resolve_upstreams
+from raftsched.api.jobs.names import checked_name, id_of, resolve_job
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
-from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
+from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (
-    IdempotencyConflict,
     InvalidField,
-    JobNotFound,
     JobRunning,
-    NodeTooOld,
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
@@ -48,15 +43,13 @@ from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.state.queries.wait_reasons import job_wait_reason
-from raftsched.state.results import CancelNeedsWorker, JobsCancelled, JobsCreated, KeyConflict, Rejected
+from raftsched.state.results import CancelNeedsWorker, JobsCancelled
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import predecessors
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
-# BulkCreateJobs yields to the event loop after this many requests, which take a millisecond or two.
-_BULK_YIELD_EVERY = 50
 # How many times a cancel asks workers to drop the same execution. Once one worker has dropped it, it may be leased to
 # another before the cancel is applied.
 CANCEL_ROUNDS = 4
@@ -70,37 +63,45 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self._core = gate.core
         self._wall_ms = wall_ms
         self._cancelling = ShieldedTasks()
-        self._batcher = CreateBatcher(gate)
+        self._creator = Creator(gate, wall_ms)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
-        if not request.HasField("job"):
-            raise InvalidField("A job is required.", field="job")
-        try:
-            created, job = await self._create(request, [request.job], context)
-        except RaftschedError as error:
-            error.field = single_job_field(error.field)
-            raise
-        return self._created_response(created, job)
+        (outcome,) = await self._creator.create_each([Send(request)], context)
+        if isinstance(outcome, RaftschedError):
+            # The callers of one round may share an error.
+            raise copy.copy(outcome)
+        return outcome
 
     async def BulkCreateJobs(
         self, request: job_pb2.BulkCreateJobsRequest, context: RpcContext
     ) -> job_pb2.BulkCreateJobsResponse:
         refuse_own_unknown_fields(request)
-        if not request.requests:
-            raise InvalidField("At least one request is required.", field="requests")
-        if len(request.requests) > BULK_MAX_REQUESTS:
-            raise InvalidField(
-                f"At most {BULK_MAX_REQUESTS:,} requests at once.", field="requests", limit=str(BULK_MAX_REQUESTS)
-            )
+        _check_count(request.requests, "requests")
         began_s = monotonic()
-        outcomes = await self._create_together(request.requests, context)
-        others = [number for number in range(len(request.requests)) if number not in outcomes]
-        calls = [self._create_alone(request.requests[number], context) for number in others]
-        outcomes.update(zip(others, await asyncio.gather(*calls), strict=True))
-        for response in outcomes.values():
-            if isinstance(response, RaftschedError):
-                log_refusal(context, _BULK_METHOD, began_s, response)
-        return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(outcomes[number]) for number in range(len(outcomes))])
+        outcomes = await self._creator.create_each([Send(one) for one in request.requests], context)
+        return job_pb2.BulkCreateJobsResponse(
+            outcomes=[_logged(one, context, _BULK_METHOD, began_s) for one in outcomes]
+        )
+
+    async def SendJobs(self, request: job_pb2.SendJobsRequest, context: RpcContext) -> job_pb2.SendJobsResponse:  # type: ignore[override]
+        """Handles one message of the stream; see api/calls/send_streams.py."""
+        refuse_own_unknown_fields(request)
+        _check_count(request.sends, "sends")
+        began_s, call = monotonic(), call_of(context)
+        admitted: dict[int, Send] = {}
+        outcomes: dict[int, Outcome] = {}
+        for at, send in enumerate(request.sends):
+            try:
+                refuse_own_unknown_fields(send)
+                if call is not None:
+                    await call.guard.admit_part(call, send.request)
+                admitted[at] = Send(send.request, joined_trace(send.traceparent, send.tracestate), send.id_only)
+            except RaftschedError as error:
+                outcomes[at] = error.with_traceback(None)
+        if admitted:
+            outcomes.update(zip(admitted, await self._creator.create_each([*admitted.values()], context), strict=True))
+        in_order = [_logged(outcomes[at], context, SEND_JOBS, began_s) for at in range(len(outcomes))]
+        return job_pb2.SendJobsResponse(outcomes=in_order)
 
     async def BatchCreateJobs(
         self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext
@@ -109,7 +110,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise InvalidField("At least one job is required.", field="jobs")
         if len(request.jobs) > BATCH_MAX_JOBS:
             raise InvalidField(f"At most {BATCH_MAX_JOBS:,} jobs at once.", field="jobs", limit=str(BATCH_MAX_JOBS))
-        created, _ = await self._create(request, request.jobs, context)
+        created = await self._creator.create_all(request, context)
         return job_pb2.BatchCreateJobsResponse(
             job_ids=created.job_ids, existed=created.existed, merged=created.merged, index=self._gate.response_index
         )
@@ -178,165 +179,6 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         assert isinstance(cancelled, JobsCancelled)
         return job_pb2.CancelJobsByKeyResponse(job_ids=cancelled.job_ids, index=self._gate.response_index)
 
-    async def _create(
-        self,
-        request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
-        jobs: Sequence[job_pb2.Job],
-        context: RpcContext,
-    ) -> tuple[JobsCreated, JobRecord | None]:
-        """Creates the request's jobs. Returns the result and, for a single job, its record, unless it has been removed.
-
-        Raises IdempotencyConflict, NameTaken, InvalidField, and the errors of `CoreGate.submit`.
-        """
-        naming = await resolve_upstreams(self._gate, request, jobs, context)
-        convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
-        command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
-        await self._prepare_keys([command], jobs, context)
-        if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
-            ops = batch_cost(command.create_jobs, jobs)
-            result, found_then = await self._gate.submit(command, context, ops=ops), None
-        else:
-            result, found_then = await self._batcher.submit(command, context)
-        if isinstance(result, KeyConflict):
-            await self._gate.wait_readable(job_pb2.ReadOptions(), context)
-            if repeated := await asyncio.to_thread(self._repeated, jobs, result):
-                return repeated
-            raise await self._conflict(jobs, result, batch=batch)
-        assert isinstance(result, JobsCreated)
-        return result, found_then
-
-    async def _prepare_keys(
-        self, commands: Iterable[command_pb2.Command], jobs: Iterable[job_pb2.Job], context: RpcContext
-    ) -> None:
-        """If any of the commands has job keys, waits for their level, and restricts them to the caller's queues."""
-        if keyed := [one.create_jobs.job_keys for one in commands if one.create_jobs.HasField("job_keys")]:
-            # If the level stays too low, the gate refuses only the commands with keys.
-            with suppress(NodeTooOld):
-                await require_level(levels.LEVEL_4, self._gate, context)
-            if queues := await allowed_queues(self._gate, context, jobs):
-                for policy in (policy for one in keyed for policy in one.policies):
-                    policy.queues.extend(queues)
-
-    def _repeated(
-        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
-    ) -> tuple[JobsCreated, JobRecord | None] | None:
-        """Returns the original result if the request reuses a request id and describes the jobs that the id created.
-
-        Such a retry may differ in form, for example by giving `run_at` in place of `delay`. Returns None for different
-        jobs.
-        """
-        created = JobsCreated(conflict.job_ids, existed=True)
-        with self._core.store.read() as view:
-            return (created, read_created(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
-
-    def _created_response(self, created: JobsCreated, job: JobRecord | None) -> job_pb2.CreateJobResponse:
-        if job is None:
-            raise JobNotFound(
-                "The job of this request was created, and has been removed since.", job_id=str(created.job_ids[0])
-            )
-        return job_pb2.CreateJobResponse(
-            job=job_message(job), existed=created.existed, merged=any(created.merged), index=self._gate.response_index
-        )
-
-    async def _create_together(
-        self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
-    ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
-        """Submits the requests of a BulkCreateJobs call together, and returns their outcomes by position.
-
-        A request is missing from the result if the caller must handle it like a separate CreateJob call:
-
-        * Its schedule has exclusions or calendars, or it gives upstreams by name.
-        * It is invalid now, but may be a retry of a request that was valid.
-        * Its request id was used before, by a request that was not identical.
-        * It is a retry, and its job has been removed since.
-        """
-        now_ms = self._wall_ms()
-        commands: dict[int, command_pb2.Command] = {}
-        for number, request in enumerate(requests):
-            await _yield_periodically(number)
-            if request.HasField("job") and not has_exclusions([request.job]):
-                with suppress(RaftschedError):
-                    commands[number] = convert_request(request, now_ms, no_calendar)
-        await self._prepare_keys(commands.values(), (requests[number].job for number in commands), context)
-        refusals = zip([*commands], await self._gate.refusals([*commands.values()], context), strict=True)
-        outcomes: dict[int, job_pb2.CreateJobResponse | RaftschedError] = {
-            number: refusal for number, refusal in refusals if refusal is not None
-        }
-        for number in outcomes:
-            del commands[number]
-        plain = {number: command for number, command in commands.items() if is_plain(command)}
-        others = {number: command for number, command in commands.items() if number not in plain}
-        together, singly = await asyncio.gather(
-            create_each(self._gate, [*plain.values()], context),
-            self._gate.submit_many([*others.values()], read_created, context),
-        )
-        if plain and not together:
-            # Separate calls could overtake each other, and the order matters to creates with one job key.
-            together = await self._gate.submit_many([*plain.values()], read_created, context)
-        for number, (result, job) in (*zip(plain, together, strict=True), *zip(others, singly, strict=True)):
-            await _yield_periodically(number)
-            if isinstance(result, Rejected):
-                result.error.field = single_job_field(result.error.field)
-                outcomes[number] = result.error
-            elif isinstance(result, JobsCreated) and job is not None:
-                outcomes[number] = self._created_response(result, job)
-        return outcomes
-
-    async def _create_alone(
-        self, request: job_pb2.CreateJobRequest, context: RpcContext
-    ) -> job_pb2.CreateJobResponse | RaftschedError:
-        try:
-            return await self.CreateJob(request, context)
-        except RaftschedError as error:
-            return error
-
-    async def _conflict(
-        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, *, batch: bool
-    ) -> IdempotencyConflict:
-        """Builds the error for a reused request id, naming the fields in which the request differs from the
-        first one.
-        """
-        first_id = str(conflict.job_ids[0])
-        if len(jobs) != len(conflict.job_ids):
-            return IdempotencyConflict(
-                f"That request_id was used for a request with {len(conflict.job_ids)} jobs; this one has {len(jobs)}.",
-                field="request_id",
-                first_job_id=first_id,
-                differs="jobs",
-            )
-        difference = (
-            await asyncio.to_thread(self._first_difference, jobs, conflict.job_ids)
-            if len(jobs) >= THREAD_FROM_JOBS
-            else self._first_difference(jobs, conflict.job_ids)
-        )
-        if difference is None:
-            # The requests differ in a value that is not stored, such as the start of an interval.
-            return IdempotencyConflict(field="request_id", first_job_id=first_id)
-        number, names = difference
-        where = ", ".join(names)
-        return IdempotencyConflict(
-            "That request_id was used before for a request that differs in"
-            f" {f'jobs[{number}]: {where}' if batch else where}.",
-            field="request_id",
-            first_job_id=first_id,
-            differs=where,
-        )
-
-    def _first_difference(
-        self, jobs: Sequence[job_pb2.Job], first_ids: Sequence[int]
-    ) -> tuple[int, Sequence[str]] | None:
-        """Returns the position of the first job that differs from its stored job, with the differing
-        fields, or None.
-        """
-        with self._core.store.read() as view:
-            for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
-                stored = get_job(view, job_id)
-                # A job that has been removed cannot be compared.
-                names = job_difference(job_message(stored), job) if stored is not None else ()
-                if names:
-                    return number, names
-        return None
-
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
         """Cancels a job, and returns it afterwards. Raises JobRunning if a handler may have started.
 
@@ -365,19 +207,21 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             command.cancel_job.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
 
 
-async def _yield_periodically(number: int) -> None:
-    """Yields to the event loop once every _BULK_YIELD_EVERY items.
+def _check_count(requests: Sequence[object], field: str) -> None:
+    if not requests:
+        raise InvalidField("At least one request is required.", field=field)
+    if len(requests) > BULK_MAX_REQUESTS:
+        raise InvalidField(
+            f"At most {BULK_MAX_REQUESTS:,} requests at once.", field=field, limit=str(BULK_MAX_REQUESTS)
+        )
 
-    Call it with the position of each item in a long loop.
-    """
-    if number % _BULK_YIELD_EVERY == _BULK_YIELD_EVERY - 1:
-        await asyncio.sleep(0)
 
-
-def _outcome(response: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.CreateOutcome:
-    if not isinstance(response, RaftschedError):
-        return job_pb2.CreateOutcome(created=response)
-    return job_pb2.CreateOutcome(error=outcome_error(response))
+def _logged(outcome: Outcome, context: RpcContext, method: str, began_s: float) -> job_pb2.CreateOutcome:
+    """Returns the outcome's message, and writes an error to the access log."""
+    if not isinstance(outcome, RaftschedError):
+        return job_pb2.CreateOutcome(created=outcome)
+    log_refusal(context, method, began_s, outcome)
+    return job_pb2.CreateOutcome(error=outcome_error(outcome))
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:

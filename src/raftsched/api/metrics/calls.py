@@ -17,6 +17,13 @@ from raftsched.model.meters import Labels, Meter, Reader, Series
 _CODES = ("OK", "CANCELLED", *(code.name for code in Code))
 
 
+def code_name(error: BaseException) -> str:
+    """Returns the status of a call that has raised this. A call that the client abandons is CANCELLED."""
+    if not isinstance(error, Exception):
+        return "CANCELLED"
+    return (error.code if isinstance(error, RaftschedError) else Code.INTERNAL).name
+
+
 class CallMeters:
     """The call counters and latency histograms of one server. Only the event loop records; any thread may collect."""
 
@@ -26,18 +33,19 @@ class CallMeters:
 
     @contextmanager
     def timed(self, method: str) -> Iterator[None]:
-        """Measures the call in the block. A call that the client abandons is counted as CANCELLED."""
-        began_s, code = monotonic(), "CANCELLED"
+        """Measures the call in the block."""
+        began_s = monotonic()
         try:
             yield
-            code = "OK"
-        except Exception as error:
-            code = (error.code if isinstance(error, RaftschedError) else Code.INTERNAL).name
+        except BaseException as error:
+            self.record(method, code_name(error), began_s)
             raise
-        finally:
-            now_s = monotonic()
-            self._by_code[code,].add()
-            self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
+        self.record(method, "OK", began_s)
+
+    def record(self, method: str, code: str, began_s: float) -> None:
+        now_s = monotonic()
+        self._by_code[code,].add()
+        self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
 
     def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
         yield counters("rpcs_total", "Completed gRPC and REST calls, excluding streams.", ["code"], self._by_code)

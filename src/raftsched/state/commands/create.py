@@ -1,6 +1,8 @@
 """Applies CreateJobs, which validates a whole batch of jobs and then creates either all of them or none."""
 
 from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -33,6 +35,17 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import with_prefix
 
 
+class CheckedJobs(NamedTuple):
+    command: command_pb2.CreateJobs
+    jobs: JobColumns
+    profiles: Profiles
+    # The position of each named job, by its namespace and name.
+    names: Mapping[tuple[str, str], int]
+    # None if no job has upstreams, and if none has a job key.
+    plan: new_edges.Plan | None
+    decision: Decision | None
+
+
 def apply_create_jobs(
     context: ApplyContext,
     command: command_pb2.CreateJobs,
@@ -50,6 +63,21 @@ def apply_create_jobs(
     known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
         return known.result_for(command.fingerprint)
+    created = write_create(context, check_create(context, command, replaced, removed))
+    if command.key:
+        known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged)
+        idempotency_keys.remember(context, command.key_namespace, command.key, known)
+    return created
+
+
+def check_create(
+    context: ApplyContext,
+    command: command_pb2.CreateJobs,
+    replaced: Container[int] = (),
+    removed: Mapping[int, int] | None = None,
+    traces: Sequence[str] = (),
+) -> CheckedJobs:
+    """Raises the errors of `apply_create_jobs`, and writes nothing. For `traces`, see JobColumns."""
     profiles = check_profiles(command)
     for number, new in enumerate(command.schedules):
         check_schedule(context, number, new)
@@ -66,7 +94,12 @@ def apply_create_jobs(
     if sends and removed is not None:
         raise InvalidField("cannot be part of an apply", field="job_keys")
     decision = Decision(context, jobs, profiles, sends) if sends else None
+    return CheckedJobs(command, replace(jobs, traces=traces) if any(traces) else jobs, profiles, names, plan, decision)
 
+
+def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
+    """Creates the jobs. The state must not have changed since they were checked."""
+    command, jobs, profiles, names, plan, decision = checked
     interned = [] if decision else intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
     if any(pending is not None and not pending.schedule.every_ms for pending in schedules):
@@ -75,7 +108,7 @@ def apply_create_jobs(
         created = write_sends(context, command, jobs, decision, schedules)
     else:
         first = write_jobs(context, jobs, interned, schedules)
-        created = JobsCreated(range(first, first + count), existed=False)
+        created = JobsCreated(range(first, first + len(jobs.profiles)), existed=False)
     job_ids = created.job_ids
     if plan is not None:
         new_edges.write(context, plan, job_ids)
@@ -90,9 +123,6 @@ def apply_create_jobs(
                 overlap_links.link_by_name(context, *name, job_keys[number])
     if decision:
         end_jobs(context, decision)
-    if command.key:
-        known = idempotency_keys.Known(command.fingerprint, job_ids, created.merged)
-        idempotency_keys.remember(context, command.key_namespace, command.key, known)
     return created
 
 

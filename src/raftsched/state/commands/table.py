@@ -31,7 +31,7 @@ from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution, apply_relay_cancel
 from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
-from raftsched.state.commands.create_each import apply_create_each
+from raftsched.state.commands.create_many import apply_create_many
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
@@ -64,6 +64,7 @@ from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
 from raftsched.state.earlier import retention as earlier_retention
 from raftsched.state.earlier import retries as earlier_retries
+from raftsched.state.earlier.create_each import apply_create_each
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.fire import apply_fire_at_level_3
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
@@ -173,7 +174,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "retry_now": apply_retry_now,
         "reclaim": retention.apply_reclaim,
     },
-    levels.LEVEL_5: {"lease_many": apply_lease_many},
+    levels.LEVEL_5: {"lease_many": apply_lease_many, "create_many": apply_create_many},
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
@@ -191,6 +192,7 @@ TIMESTAMPED = frozenset(
     {
         "create_jobs",
         "create_each",
+        "create_many",
         "spawn_children",
         "update_job",
         "ensure",

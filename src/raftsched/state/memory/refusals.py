@@ -5,7 +5,7 @@ successful command twice is harmless, because commands are idempotent. But a com
 because a name was taken or a calendar was missing, might succeed the second time.
 """
 
-from raftsched.state.results import CancelNeedsWorker, Rejected, Result
+from raftsched.state.results import CancelNeedsWorker, CreatedEach, Rejected, Result
 from raftsched.store import keys
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -54,5 +54,7 @@ class Refusals:
 
 
 def is_refusal(result: Result) -> bool:
-    """Whether this result informs the caller that the command was not carried out."""
+    """Whether this result informs the caller that the command, or a part of it, was not carried out."""
+    if isinstance(result, CreatedEach):
+        return any(map(is_refusal, result.results))
     return isinstance(result, Rejected | CancelNeedsWorker)

@@ -59,9 +59,7 @@ def apply_recorded(
     created = context.state.jobs - newest_job
     if jobs or created:
         record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
-    if absorbing := _merged_into(result):
-        record.changes.add(field="merged_into", after=", ".join(map(str, absorbing[:_MAX_MERGED_IDS])))
-        record.changes[-1].after += ", …" if len(absorbing) > _MAX_MERGED_IDS else ""
+    absorbing = _note_merges(record, result.results if isinstance(result, CreatedEach) else [result])
     if not (is_create and record.namespace):
         namespaces |= namespaces_of(context, [*absorbing, *range(newest_job + 1, context.state.jobs + 1)])
     shared = _assign_namespace(context, record, operation, namespaces)
@@ -82,6 +80,25 @@ def apply_recorded(
     if context.level >= levels.LEVEL_3 and record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
         _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
     return result
+
+
+def record_creates(
+    context: ApplyContext,
+    record: audit_pb2.AuditRecord,
+    new_jobs: range,
+    results: Sequence[JobsCreated],
+    *,
+    has_schedule: bool,
+) -> None:
+    """Records requests of a CreateMany under the id `context.token`, as `apply_recorded` records a CreateJobs."""
+    if new_jobs:
+        record.job_id, record.job_count = new_jobs.start, len(new_jobs)
+    _note_merges(record, results)
+    table = context.tables.audit if has_schedule else context.tables.audit_creates
+    head = audit_rows.Head(context.rewind.epoch, context.now_ms, new_jobs.stop - 1, len(new_jobs))
+    context.writer.put(table, record_key := keys.pack_id(context.token), audit_rows.pack(head, record))
+    if has_schedule and record.name:
+        _link(context, record_key, [audit_rows.name_subject(record.namespace, record.name)])
 
 
 def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) -> None:
@@ -145,11 +162,13 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
     return [job] if job and isinstance(job, int) else []
 
 
-def _merged_into(result: Result) -> list[int]:
-    """Returns the jobs into which a create has merged sends. They are not subjects, since sends can be very many."""
-    results = result.results if isinstance(result, CreatedEach) else [result]
+def _note_merges(record: audit_pb2.AuditRecord, results: Sequence[Result]) -> list[int]:
+    """Notes and returns the jobs into which sends were merged. They are not subjects, since sends can be very many."""
     merging = [one for one in results if isinstance(one, JobsCreated) and one.merged and not one.existed]
-    return sorted({job for one in merging for job in compress(one.job_ids, one.merged)})
+    if absorbing := sorted({job for one in merging for job in compress(one.job_ids, one.merged)}):
+        record.changes.add(field="merged_into", after=", ".join(map(str, absorbing[:_MAX_MERGED_IDS])))
+        record.changes[-1].after += ", …" if len(absorbing) > _MAX_MERGED_IDS else ""
+    return absorbing
 
 
 def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:

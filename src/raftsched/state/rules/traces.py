@@ -16,12 +16,15 @@ from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 
 
-def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes]) -> None:
-    """Stores the command's trace context, if it has one, for new jobs or executions.
+def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes], own: Sequence[str] = ()) -> None:
+    """Stores the trace contexts of new jobs or executions: each one's in `own`, or else the command's.
 
     `kind` is OF_JOB or OF_EXECUTION, and says which of these `new_keys` identifies. The keys must ascend.
     """
-    if context.trace and context.level >= levels.LEVEL_2:
+    if any(own):
+        traced = {kind + key: trace.encode() for key, trace in zip(new_keys, own, strict=True) if trace}
+        context.writer.put_many(context.tables.traces, [*traced], [*traced.values()])
+    elif context.trace and context.level >= levels.LEVEL_2:
         context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
 
 

@@ -52,7 +52,8 @@ COMMANDS = {
     "RetryJob": "retry_now",
     "CreateJob": "create_jobs",
     "BatchCreateJobs": "create_jobs",
-    "BulkCreateJobs": "create_each",
+    "BulkCreateJobs": "create_jobs",
+    "SendJobs": "create_jobs",
     "CreateWorkflow": "create_jobs",
     **{f"{verb}Workflow": "change_workflow" for verb in ("Pause", "Resume", "Cancel", "Delete")},
 }

@@ -161,14 +161,14 @@ async def test_if_match_refuses_a_job_that_has_changed(http: Http) -> None:
 
 
 async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
-    submit, arrived, may_continue = http.core.submit, asyncio.Event(), asyncio.Event()
+    submit, arrived, may_continue = http.core.submit_many, asyncio.Event(), asyncio.Event()
 
     async def slow_quorum(*arguments: Any) -> Any:
         arrived.set()
         await may_continue.wait()
         return await submit(*arguments)
 
-    monkeypatch.setattr(http.core, "submit", slow_quorum)
+    monkeypatch.setattr(http.core, "submit_many", slow_quorum)
     first = asyncio.create_task(http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))
     await asyncio.wait_for(arrived.wait(), DEADLINE_S)
     duplicate = await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")

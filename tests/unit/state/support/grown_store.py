@@ -186,6 +186,9 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     times = id_columns.pack_ids([node.now_ms] * _LIMIT)
     dead_letters = {"executions": id_columns.pack_ids(dead.executions)}
     special: dict[str, Any] = {
+        "create_many": command_pb2.CreateMany(
+            requests=[{"create": create_command(names=[name], key=name)} for name in ("many 1", "many 2")]
+        ),
         "create_jobs": create_command(2, names="ab", key="new", ticks_ms=_TICKS_MS, expression="@daily", tenant="new"),
         "create_each": command_pb2.CreateEach(
             create=send_command([_NAME, "new"], if_running=job_pb2.IF_RUNNING_REPLACE),

@@ -35,6 +35,8 @@ class JobColumns:
     labels: list[bytes]
     # The positions of the one-offs whose due time was given as a delay instead of an absolute time.
     delayed: frozenset[int]
+    # Each job's trace context. If this is empty, all jobs have that of the command.
+    traces: Sequence[str] = ()
 
     def some(self, numbers: Sequence[int]) -> "JobColumns":
         """Returns the jobs at these zero-based positions."""
@@ -46,6 +48,7 @@ class JobColumns:
             payloads=[self.payloads[number] for number in numbers],
             labels=[self.labels[number] for number in numbers],
             delayed=frozenset(at for at, number in enumerate(numbers) if number in self.delayed),
+            traces=self.traces and [self.traces[number] for number in numbers],
         )
 
 

@@ -153,7 +153,7 @@ def write_jobs(
     if any(jobs.payloads):
         payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
-    traces.keep(context, trace_rows.OF_JOB, job_keys)
+    traces.keep(context, trace_rows.OF_JOB, job_keys, jobs.traces)
     if stored_counts.PACKED_LABEL in b"".join(jobs.labels):
         for job_key, labels in zip(job_keys, jobs.labels, strict=True):
             if stored_counts.PACKED_LABEL in labels:

@@ -1,4 +1,4 @@
-"""Validates the job keys of a create command. Writes nothing."""
+"""Encodes and validates the job keys of a create command. Writes nothing."""
 
 from collections.abc import Sequence
 from itertools import compress
@@ -12,6 +12,15 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.job_keys.decision import Policy, Send
 from raftsched.store.jobs import key_rows
 from raftsched.v1 import job_pb2
+
+
+def set_keys(create: command_pb2.CreateJobs, keys: Sequence[str], policies: Sequence[bytes]) -> None:
+    """Stores each job's key and serialized policy in the command. Both are empty for a job without a key."""
+    positions = {policy: position for position, policy in enumerate(dict.fromkeys(policies))}
+    create.job_keys.keys.extend(keys)
+    create.job_keys.policies.extend(map(command_pb2.KeyPolicy.FromString, positions))
+    if len(positions) > 1:
+        create.job_keys.positions.extend(map(positions.__getitem__, policies))
 
 
 def checked_sends(

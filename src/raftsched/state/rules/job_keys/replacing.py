@@ -45,7 +45,7 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
             context.catalog.marks.note_reference_dropped()
             overlap.policy_changed(context, job_key, one.job_row, job_row)
     traces.forget(context, trace_rows.OF_JOB, job_keys)
-    traces.keep(context, trace_rows.OF_JOB, job_keys)
+    traces.keep(context, trace_rows.OF_JOB, job_keys, values.traces)
 
 
 def _move_due_entry(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:

@@ -12,8 +12,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import bulk_pb2
 
-# CreateEach, the command into which a node merges concurrent creates, is absent: each create is checked before the
-# merge.
+# CreateMany is absent, because each of its creates is checked before a round merges them.
 _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "trigger_workflow", "replay_dead_letters"})
 
 

@@ -1,8 +1,4 @@
-"""Applies CreateEach, which batches independent requests that each create one one-off job.
-
-Every job has its own idempotency key and its own result. Writing the jobs together costs about a third as much as one
-CreateJobs command for each.
-"""
+"""Applies CreateEach, with which releases before 0.5.0 batch independent requests for one plain one-off job each."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits

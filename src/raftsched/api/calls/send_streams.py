@@ -1,0 +1,113 @@
+"""Serves the streams of JobService.SendJobs, on which each message is a call of its own.
+
+The interceptor authorizes and counts each message like a unary call, so an open stream carries no rights.
+"""
+
+import asyncio
+from time import monotonic
+from typing import Any, cast
+
+from raftsched.api.access.guard import Behaviour
+from raftsched.api.calls.callers import presented_caller
+from raftsched.api.calls.errors import outcome_error
+from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
+from raftsched.api.metrics.calls import CallMeters, code_name
+from raftsched.model.errors import Code, TooManyRequests
+from raftsched.model.limits import BULK_MAX_REQUESTS
+from raftsched.v1 import job_pb2
+
+# A stream ends if its client takes this long to accept a response and to send the next message.
+IDLE_S = 45.0
+# While more streams are open, each ends after its next message. That leaves the rest of MAX_RPCS to workers and calls.
+MAX_STREAMS = 10_000
+# In the metrics, each send counts as a call of this method.
+_COUNTED_AS = "/raftsched.v1.JobService/CreateJob"
+
+
+class _MessageContext:
+    """The context of a stream's current message. It caches what gRPC would compute again at each access."""
+
+    def __init__(self, stream: RpcContext) -> None:
+        self._metadata = [(key, value) for key, value in stream.invocation_metadata() or () if key != "traceparent"]
+        self._peer, self._auth = stream.peer(), stream.auth_context()
+        self.caller = presented_caller(stream)
+        self.deadline_s: float | None = None
+
+    def invocation_metadata(self) -> Any:
+        return self._metadata
+
+    def peer(self) -> str:
+        return self._peer
+
+    def auth_context(self) -> Any:
+        return self._auth
+
+    def time_remaining(self) -> float | None:
+        return None if self.deadline_s is None else self.deadline_s - monotonic()
+
+
+class SendStreams:
+    """The open streams of one server. Only the event loop uses it."""
+
+    def __init__(self, meters: CallMeters) -> None:
+        self._meters = meters
+        self._streams = 0
+        # The timeouts of the streams that wait for a message.
+        self._idle: set[asyncio.Timeout] = set()
+        self._is_draining = False
+
+    def drain(self) -> None:
+        """Ends each stream as soon as it has responded to its current message."""
+        self._is_draining = True
+        for timeout in self._idle:
+            if not timeout.expired():
+                timeout.reschedule(0)
+
+    async def serve(self, call: Behaviour, stream: RpcContext) -> None:
+        """Passes each message to `call`, and sends its response. Any error but TooManyRequests ends the stream."""
+        await stream.send_initial_metadata(())
+        context, response = _MessageContext(stream), None
+        self._streams += 1
+        try:
+            while (request := await self._exchange(stream, response)) is not END_OF_STREAM:
+                if isinstance(request, Exception):
+                    raise request
+                response = await self._respond(call, request, context)
+                del request
+        finally:
+            self._streams -= 1
+
+    async def _exchange(self, stream: RpcContext, response: job_pb2.SendJobsResponse | None) -> Any:
+        """Sends the response, if there is one. Returns the next message, its parser's error, or END_OF_STREAM."""
+        timeout = asyncio.timeout(IDLE_S)
+        try:
+            async with timeout:
+                if response is not None:
+                    await stream.write(response)
+                if self._is_draining or (response is not None and self._streams > MAX_STREAMS):
+                    return END_OF_STREAM
+                self._idle.add(timeout)
+                return await stream.read()
+        except TimeoutError:
+            return END_OF_STREAM
+        finally:
+            self._idle.discard(timeout)
+
+    async def _respond(
+        self, call: Behaviour, request: job_pb2.SendJobsRequest, context: _MessageContext
+    ) -> job_pb2.SendJobsResponse:
+        began_s = monotonic()
+        context.deadline_s = began_s + request.timeout_ms / 1000 if request.timeout_ms else None
+        try:
+            response: job_pb2.SendJobsResponse = await call(request, cast("RpcContext", context))
+        except TooManyRequests as error:
+            # A new stream would cost an overloaded node more than this response.
+            refusal = job_pb2.CreateOutcome(error=outcome_error(error))
+            response = job_pb2.SendJobsResponse(outcomes=[refusal] * min(len(request.sends), BULK_MAX_REQUESTS))
+        except BaseException as error:
+            self._meters.record(_COUNTED_AS, code_name(error), began_s)
+            raise
+        for outcome in response.outcomes:
+            code = Code(outcome.error.code).name if outcome.HasField("error") else "OK"
+            self._meters.record(_COUNTED_AS, code, began_s)
+        return response

@@ -1,0 +1,149 @@
+"""Applies CreateMany, which has the independent requests of one round that each create one job.
+
+The requests are joined into one CreateJobs, and so are checked and written together. Each keeps its own request id,
+trace context, audit record and result. The outcome is that of applying them one by one, except that a request which
+fails, or which repeats the name or request id of another, counts as the last.
+"""
+
+from collections.abc import Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import FATAL, InvalidField, RaftschedError
+from raftsched.state.commands.create import CheckedJobs, check_create, write_create
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected
+from raftsched.state.rules import audit
+from raftsched.state.rules.job_keys.checks import set_keys
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, Known
+from raftsched.store import keys
+from raftsched.v1 import audit_pb2
+
+# Each request may have a job key of its own.
+MAX_REQUESTS = limits.BATCH_MAX_KEYS
+
+
+class _Request(NamedTuple):
+    position: int
+    create: command_pb2.CreateJobs
+    job: command_pb2.NewJob
+    # The request id as it is stored.
+    key: bytes
+    trace: str
+    record: audit_pb2.AuditRecord
+
+
+def is_single(create: command_pb2.CreateJobs) -> bool:
+    """Whether this can be part of a CreateMany: it has a request id, one job, and only what that job refers to."""
+    if len(jobs := create.jobs) != 1 or len(create.profiles) != 1 or create.nodes:
+        return False
+    if (job := jobs[0]).profile or job.upstream_positions or not job.schedule == len(create.schedules) <= 1:
+        return False
+    if create.HasField("job_keys") and not len(create.job_keys.keys) == len(create.job_keys.policies) == 1:
+        return False
+    return bool(create.key) and len(create.fingerprint) == FINGERPRINT_BYTES
+
+
+def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) -> CreatedEach:
+    """Raises InvalidField only if the command itself is malformed."""
+    if len(command.requests) > min(MAX_REQUESTS, context.spare_tokens):
+        raise InvalidField(f"must be at most {MAX_REQUESTS:,}", field="requests")
+    first: list[_Request] = []
+    repeating: list[_Request] = []
+    seen: set[bytes | str] = set()
+    for position, asked in enumerate(command.requests):
+        if not is_single(create := asked.create):
+            raise InvalidField("must have one job and a request id", field=f"requests[{position}].create")
+        key = keys.idempotency(create.key_namespace, create.key)
+        one = _Request(position, create, create.jobs[0], key, asked.trace, asked.audit)
+        unique = key, one.job.name or key
+        (first if seen.isdisjoint(unique) else repeating).append(one)
+        seen.update(unique)
+    creation = _Creation(context)
+    for requests in (first, *([one] for one in repeating)):
+        creation.create(requests)
+    return CreatedEach([creation.results[position] for position in range(len(command.requests))])
+
+
+class _Creation:
+    """One CreateMany while it is applied. `results` has the result of each finished request, by its position."""
+
+    def __init__(self, context: ApplyContext) -> None:
+        self._context = context
+        self.results: dict[int, JobsCreated | KeyConflict | Rejected] = {}
+
+    def create(self, requests: Sequence[_Request]) -> None:
+        """Finishes requests whose ids all differ."""
+        known = idempotency_keys.find_each(self._context, [one.key for one in requests])
+        for one in requests:
+            if one.key in known:
+                self.results[one.position] = known[one.key].result_for(one.create.fingerprint)
+        if not (new := [one for one in requests if one.key not in known]):
+            return
+        if isinstance(checked := self._check(new), CheckedJobs):
+            self._write(new, checked)
+        elif len(new) == 1:
+            self.results[new[0].position] = checked
+        else:
+            failing = [one for one in new if _may_conflict(one) and isinstance(self._check([one]), Rejected)]
+            alone = {one.position: one for one in failing or new}
+            self.create([one for one in new if one.position not in alone])
+            for one in alone.values():
+                self.create([one])
+
+    def _check(self, requests: Sequence[_Request]) -> CheckedJobs | Rejected:
+        try:
+            return check_create(self._context, _joined(requests), traces=[one.trace for one in requests])
+        except FATAL:
+            raise
+        except RaftschedError as error:
+            return Rejected(error.with_traceback(None))
+
+    def _write(self, requests: Sequence[_Request], checked: CheckedJobs) -> None:
+        context = self._context
+        newest_job = context.state.jobs
+        created = write_create(context, checked)
+        made = [
+            JobsCreated([job], False, [True]) if is_merged else JobsCreated(range(job, job + 1), False)
+            for job, is_merged in zip(created.job_ids, created.merged or [False] * len(requests), strict=True)
+        ]
+        pairs = [*zip(requests, made, strict=True)]
+        self.results.update({one.position: result for one, result in pairs})
+        known = [Known(one.create.fingerprint, result.job_ids, result.merged) for one, result in pairs]
+        idempotency_keys.remember_each(context, [one.key for one in requests], known)
+        # Adjacent requests with the same caller, namespace and name share an audit record.
+        for (record, schedule), run in groupby(pairs, lambda pair: (pair[0].record, pair[0].job.schedule)):
+            results = [result for _, result in run]
+            new_jobs = range(newest_job + 1, newest_job + 1 + sum(not result.merged for result in results))
+            newest_job += len(new_jobs)
+            if record.action:
+                context.use_tokens(1)
+                audit.record_creates(context, record, new_jobs, results, has_schedule=bool(schedule))
+        context.flush()
+
+
+def _may_conflict(one: _Request) -> bool:
+    """Whether a well-formed request can fail because of other jobs, or of calendars."""
+    return bool(one.job.name or one.job.schedule or one.job.upstreams) or one.create.HasField("job_keys")
+
+
+def _joined(requests: Sequence[_Request]) -> command_pb2.CreateJobs:
+    """Returns the command that creates the jobs of all requests atomically."""
+    joined = command_pb2.CreateJobs(jobs=[one.job for one in requests])
+    profiles: dict[bytes, int] = {}
+    schedules: dict[bytes, int] = {}
+    for job, one in zip(joined.jobs, requests, strict=True):
+        job.profile = profiles.setdefault(one.create.profiles[0], len(profiles))
+        if job.schedule:
+            job.schedule = 1 + schedules.setdefault(one.create.schedules[0].SerializeToString(), len(schedules))
+    joined.profiles.extend(profiles)
+    joined.schedules.extend(map(command_pb2.NewSchedule.FromString, schedules))
+    joined.delayed.extend([at for at, one in enumerate(requests) if 0 in one.create.delayed])
+    if any(one.create.HasField("job_keys") for one in requests):
+        keyed = [one.create.job_keys for one in requests]
+        policies = [one.policies[0].SerializeToString() if one.keys else b"" for one in keyed]
+        set_keys(joined, [one.keys[0] if one.keys else "" for one in keyed], policies)
+    return joined
