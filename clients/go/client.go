@@ -100,11 +100,16 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	timeout, pause := firstAttemptTimeout, firstPause
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
-		var reached peer.Peer
 		token, began := c.config.tokens.get(), time.Now()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
 		channel, release := node.acquire()
-		err := channel.Invoke(attemptCtx, method, message, response, append(slices.Clip(options), grpc.Peer(&reached))...)
+		var got delivery
+		var err error
+		if create, ok := message.(*pb.CreateJobRequest); ok && slices.Contains(options, preferStream) {
+			got, err = node.sends.create(attemptCtx, channel, create, response.(*pb.CreateJobResponse))
+		} else {
+			got.reached, err = invokeUnary(attemptCtx, channel, method, message, response, options...)
+		}
 		cancel()
 		release()
 		if err == nil {
@@ -118,6 +123,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		if index, err := strconv.ParseUint(failure.Metadata["index"], 10, 64); err == nil {
 			c.observeIndex(index)
 		}
+		inDoubt = inDoubt || got.lost
 		// This attempt was rejected, but an earlier attempt may still have taken effect.
 		if inDoubt && failure.Reason == "DISKS_NEARLY_FULL" {
 			return outcomeUnknown(failure)
@@ -128,25 +134,27 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		if !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
 			return failure
 		}
-		if requestID != "" && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && reached.Addr != nil) {
+		if requestID != "" && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && got.reached) {
 			inDoubt = true
 		}
 		if bestError == nil || !failure.fromNetwork() || bestError.fromNetwork() && ctx.Err() == nil {
 			bestError = failure
 		}
-		if failure.Code == codes.DeadlineExceeded {
-			// A connection that is still being set up when the caller's own deadline ends is not suspect.
-			if failure.fromNetwork() && (reached.Addr != nil || time.Since(began) >= timeout) {
-				if err := node.replace(channel); err != nil {
-					return err
-				}
+		// A connection that is still being set up when the caller's own deadline ends is not suspect.
+		if cannotServe(err) && (got.reached || time.Since(began) >= timeout) {
+			if err := node.replace(channel); err != nil {
+				return err
 			}
+		}
+		if failure.Code == codes.DeadlineExceeded {
 			timeout *= 2
 			c.avoid(node, avoidAfterTimeout)
 		} else {
 			c.avoid(node, avoidAfterError)
 		}
-		if attempt%len(c.nodes) == 0 {
+		if delay := failure.retryDelay(); delay > 0 {
+			sleep(ctx, delay+mathrand.N(delay/2))
+		} else if attempt%len(c.nodes) == 0 {
 			pause = backOff(ctx, pause)
 		}
 		if bestError.cause = ctx.Err(); bestError.cause != nil {
@@ -162,6 +170,15 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	}
 }
 
+// invokeUnary makes one attempt of a unary call, and reports whether it had a connection.
+func invokeUnary(
+	ctx context.Context, channel *grpc.ClientConn, method string, request, response any, options ...grpc.CallOption,
+) (reached bool, err error) {
+	var remote peer.Peer
+	err = channel.Invoke(ctx, method, request, response, append(slices.Clip(options), grpc.Peer(&remote))...)
+	return remote.Addr != nil, err
+}
+
 // NewStream opens a stream for a generated stub, on the first node that is reachable. A stream that breaks is not
 // reopened, and returns plain gRPC errors.
 func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method string, options ...grpc.CallOption) (stream grpc.ClientStream, err error) {
@@ -172,7 +189,13 @@ func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method st
 	for range c.nodes {
 		node := c.pick()
 		channel, release := node.acquire()
-		onFinish := grpc.OnFinish(func(error) { release() })
+		onFinish := grpc.OnFinish(func(err error) {
+			if cannotServe(err) && hasErrorInfo(err) {
+				// If this fails, the channel stays in use.
+				_ = node.replace(channel)
+			}
+			release()
+		})
 		if stream, err = channel.NewStream(ctx, kind, method, append(slices.Clip(options), onFinish)...); err == nil {
 			return stream, nil
 		}

@@ -2,7 +2,9 @@ package raftsched
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -75,6 +77,30 @@ func (e *Error) retryable() bool {
 
 // fromNetwork reports whether a retryable error comes from gRPC or a proxy, and not from a node's response.
 func (e *Error) fromNetwork() bool { return e.Reason == reasonOf(e.Code) }
+
+// retryDelay returns how long an overloaded node has asked the client to wait, or 0.
+func (e *Error) retryDelay() time.Duration {
+	delayMs, err := strconv.ParseUint(e.Metadata["retry_after_ms"], 10, 32)
+	if err != nil || e.Reason != "OVERLOADED" {
+		return 0
+	}
+	return time.Duration(delayMs) * time.Millisecond
+}
+
+// cannotServe reports whether a gRPC error suggests that the node behind a connection cannot serve calls.
+func cannotServe(err error) bool {
+	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
+}
+
+// hasErrorInfo reports whether a gRPC error has a reason from raftsched, which those of gRPC and of proxies lack.
+func hasErrorInfo(err error) bool {
+	for _, detail := range status.Convert(err).Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.Domain == "raftsched" {
+			return true
+		}
+	}
+	return false
+}
 
 func invalid(field, format string, values ...any) *Error {
 	message := field + ": " + fmt.Sprintf(format, values...)

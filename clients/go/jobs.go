@@ -26,7 +26,7 @@ func (c *Client) CreateOrMerge(ctx context.Context, spec JobSpec) (job *pb.Job, 
 	if err != nil {
 		return nil, false, err
 	}
-	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
+	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request, preferStream)
 	return response.GetJob(), response.GetMerged(), err
 }
 

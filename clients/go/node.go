@@ -11,12 +11,13 @@ import (
 )
 
 // node holds a client's channel to one address. After a call without a response, the channel is replaced: a firewall
-// may have forgotten the connection, or the name may lead elsewhere now. The node may also just be slow, so the calls
-// and streams on the replaced channel may finish.
+// may have forgotten the connection, or the name may lead elsewhere now. It is also replaced if the node cannot serve,
+// because a balancer may lead a new connection to another node. The calls and streams on a replaced channel may finish.
 type node struct {
 	dial func() (*grpc.ClientConn, error)
 	// The client's lock guards avoidUntil.
 	avoidUntil time.Time
+	sends      sendPool
 
 	mu      sync.Mutex
 	current *grpc.ClientConn
@@ -48,16 +49,16 @@ func (n *node) acquire() (channel *grpc.ClientConn, release func()) {
 }
 
 // replace gives later calls a new channel, unless another call has replaced this one already.
-func (n *node) replace(silent *grpc.ClientConn) error {
+func (n *node) replace(suspect *grpc.ClientConn) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.closed || n.current != silent {
+	if n.closed || n.current != suspect {
 		return nil
 	}
 	channel, err := n.dial()
 	if err == nil {
 		n.current, n.users[channel] = channel, 1
-		n.dropUser(silent)
+		n.dropUser(suspect)
 	}
 	return err
 }

@@ -1,0 +1,215 @@
+package raftsched
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	pb "raftsched/raftschedv1"
+)
+
+// arrival is a create at a scriptedNode. Its message is nil if it came by CreateJob.
+type arrival struct {
+	ctx       context.Context
+	requestID string
+	message   *pb.SendJobsRequest
+	reply     chan error
+}
+
+func (a arrival) connection() string {
+	remote, _ := peer.FromContext(a.ctx)
+	return remote.Addr.String()
+}
+
+// scriptedNode lets a test decide each create. An error ends the stream, and io.EOF ends it with OK.
+type scriptedNode struct {
+	pb.UnimplementedJobServiceServer
+	client   *Client
+	arrivals chan arrival
+}
+
+func newScriptedNode(t *testing.T) *scriptedNode {
+	listener, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	n := &scriptedNode{arrivals: make(chan arrival, 100)}
+	n.client = must(NewClient(Config{Nodes: []string{listener.Addr().String()}}))
+	pb.RegisterJobServiceServer(server, n)
+	go server.Serve(listener)
+	t.Cleanup(func() { n.client.Close(); server.Stop() })
+	return n
+}
+
+func (n *scriptedNode) decide(ctx context.Context, request *pb.CreateJobRequest, message *pb.SendJobsRequest) error {
+	reply := make(chan error, 1)
+	n.arrivals <- arrival{ctx, request.GetRequestId(), message, reply}
+	select {
+	case err := <-reply:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (n *scriptedNode) CreateJob(ctx context.Context, request *pb.CreateJobRequest) (*pb.CreateJobResponse, error) {
+	return &pb.CreateJobResponse{}, n.decide(ctx, request, nil)
+}
+
+func (n *scriptedNode) SendJobs(stream pb.JobService_SendJobsServer) error {
+	for {
+		message, err := stream.Recv()
+		if err == nil {
+			err = n.decide(stream.Context(), message.Sends[0].Request, message)
+		}
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		stream.Send(&pb.SendJobsResponse{Outcomes: []*pb.CreateOutcome{{Outcome: &pb.CreateOutcome_Created{}}}})
+	}
+}
+
+func (n *scriptedNode) create(ctx context.Context) <-chan error {
+	done := make(chan error, 1)
+	go func() { _, err := n.client.Create(ctx, "mail", nil); done <- err }()
+	return done
+}
+
+func (n *scriptedNode) respond(err error) arrival {
+	next := <-n.arrivals
+	next.reply <- err
+	return next
+}
+
+func (n *scriptedNode) createOne(ctx context.Context) arrival {
+	done := n.create(ctx)
+	return must(n.respond(nil), <-done)
+}
+
+func refusal(code codes.Code, reason string, details map[string]string) error {
+	info := &errdetails.ErrorInfo{Domain: "raftsched", Reason: reason, Metadata: details}
+	return must(status.New(code, reason).WithDetails(info)).Err()
+}
+
+func TestAStreamOutlastsARejectedCreateButNotItsIdleTimeout(t *testing.T) {
+	ctx, client := t.Context(), testClient(t)
+	pool := &client.nodes[0].sends
+	equal(t, must(client.Create(ctx, "mail", nil, After(time.Hour))).Handler, "mail")
+	stream := pool.idle[0]
+	_, err := client.Create(ctx, "", nil)
+	equal(t, err.(*Error).Field, "job.handler")
+	equal(t, pool.idle[0] == stream, true)
+	stream.expiry.Reset(0)
+	<-stream.call.Context().Done()
+	must(client.Create(ctx, "mail", nil, After(time.Hour)))
+	equal(t, len(pool.idle) == 1 && pool.idle[0] != stream, true)
+}
+
+func TestConcurrentCreatesGetTheirOwnJobs(t *testing.T) {
+	client := testClient(t)
+	var creates sync.WaitGroup
+	for i := range byte(4 * maxSendStreams) {
+		creates.Go(func() {
+			equal(t, must(client.Create(t.Context(), "mail", []byte{i}, After(time.Hour))).Payload, []byte{i})
+		})
+	}
+	creates.Wait()
+}
+
+func TestCreatesBeyondTheStreamLimitAreUnary(t *testing.T) {
+	n := newScriptedNode(t)
+	for i := range maxSendStreams + 1 {
+		n.create(t.Context())
+		equal(t, (<-n.arrivals).message != nil, i < maxSendStreams)
+	}
+}
+
+func TestOtherHeadersNeedAnotherStreamButATraceDoesNot(t *testing.T) {
+	ctx, n := t.Context(), newScriptedNode(t)
+	first := n.createOne(ctx)
+	traced := n.createOne(metadata.AppendToOutgoingContext(ctx, "traceparent", "parent", "tracestate", "a=1"))
+	send := traced.message.Sends[0]
+	equal(t, []string{send.Traceparent, send.Tracestate}, []string{"parent", "a=1"})
+	equal(t, traced.ctx == first.ctx && traced.message.TimeoutMs > 0, true)
+	n.client.config.tokens.token = "new"
+	last := n.createOne(ctx)
+	equal(t, metadata.ValueFromIncomingContext(last.ctx, "authorization"), []string{"Bearer new"})
+	<-first.ctx.Done()
+	n.client.Close()
+	<-last.ctx.Done()
+}
+
+func TestACancelledCreateClosesItsStream(t *testing.T) {
+	n := newScriptedNode(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	done, held := n.create(ctx), <-n.arrivals
+	cancel()
+	err := <-done
+	equal(t, errors.Is(err, ErrOutcomeUnknown) && errors.Is(err, context.Canceled), true)
+	<-held.ctx.Done()
+	equal(t, n.createOne(t.Context()).message != nil, true)
+}
+
+func TestACreateOnADeadStreamIsRepeatedAndInDoubtUnlessItEndedWithOK(t *testing.T) {
+	broken := status.Error(codes.Unavailable, "reset")
+	for end, want := range map[error]Reason{io.EOF: "DISKS_NEARLY_FULL", broken: ErrOutcomeUnknown} {
+		n := newScriptedNode(t)
+		n.createOne(t.Context())
+		done := n.create(t.Context())
+		first, second := n.respond(end), n.respond(refusal(codes.ResourceExhausted, "DISKS_NEARLY_FULL", nil))
+		equal(t, second.requestID, first.requestID)
+		equal(t, second.message != nil, true)
+		equal(t, (<-done).(*Error).Reason, want)
+	}
+}
+
+func TestCreatesAreUnaryForAWhileIfTheFirstStreamFails(t *testing.T) {
+	for _, hangs := range []bool{false, true} {
+		n := newScriptedNode(t)
+		done, first := n.create(t.Context()), <-n.arrivals
+		if !hangs {
+			first.reply <- status.Error(codes.Unimplemented, "unknown method")
+		}
+		second := must(n.respond(nil), <-done)
+		equal(t, second.requestID, first.requestID)
+		equal(t, second.message == nil && n.createOne(t.Context()).message == nil, true)
+		n.client.nodes[0].sends.unaryUntil = time.Now()
+		equal(t, n.createOne(t.Context()).message != nil, true)
+	}
+}
+
+func TestANodeThatCannotServeGetsAnotherConnectionWhileOtherCallsFinish(t *testing.T) {
+	for _, reason := range []string{"NO_QUORUM", "OUTCOME_UNKNOWN", "NODE_DRAINING"} {
+		n := newScriptedNode(t)
+		other, held := n.create(t.Context()), <-n.arrivals
+		done := n.create(t.Context())
+		first, second := n.respond(refusal(codes.Unavailable, reason, nil)), n.respond(nil)
+		equal(t, first.connection() != second.connection(), true)
+		held.reply <- nil
+		equal(t, errors.Join(<-done, <-other), nil)
+	}
+}
+
+func TestAnOverloadedNodeKeepsItsConnectionAndSetsTheDelay(t *testing.T) {
+	n := newScriptedNode(t)
+	overloaded := func(delayMs string) error {
+		return refusal(codes.ResourceExhausted, "OVERLOADED", map[string]string{"retry_after_ms": delayMs})
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), firstAttemptTimeout)
+	defer cancel()
+	done := n.create(ctx)
+	first, second := n.respond(overloaded("1")), n.respond(overloaded("3600000"))
+	equal(t, second.connection(), first.connection())
+	equal(t, (<-done).(*Error).Reason, "OVERLOADED")
+	equal(t, len(n.arrivals), 0)
+}
