@@ -14,12 +14,13 @@ from raftsched.api.access.guard import Guard
 from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.bulk.service import BulkService
+from raftsched.api.calls.grpc_types import END_OF_STREAM
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.children.service import ChildService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.dedup_service import DedupService
 from raftsched.api.executions.service import ExecutionService
-from raftsched.api.executions.worker_service import END_OF_STREAM, WorkerService, worker_settings
+from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.explain.service import ExplainService
 from raftsched.api.jobs.service import JobService
 from raftsched.api.queues.limit_service import LimitService
