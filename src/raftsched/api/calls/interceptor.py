@@ -8,7 +8,6 @@ access log.
 import asyncio
 import inspect
 import logging
-import traceback
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
@@ -275,7 +274,6 @@ def log_refusal(context: RpcContext, method: str, began_s: float, error: Raftsch
 async def _refuse(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
     log_refusal(context, method, began_s, error)
     # The error's frames often refer to the error. That cycle would keep the request until the next garbage collection.
-    traceback.clear_frames(error.__traceback__)
     error.__traceback__ = error.__context__ = None
     status = rpc_status.to_status(status_of(error))
     await context.abort(status.code, status.details, status.trailing_metadata)
