@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -109,6 +110,10 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			got, err = node.sends.create(attemptCtx, channel, create, response.(*pb.CreateJobResponse))
 		} else {
 			got.reached, err = invokeUnary(attemptCtx, channel, method, message, response, options...)
+		}
+		// gRPC cancels the calls of a node that is stopping. Neither the caller nor Close has asked for that.
+		if status.Code(err) == codes.Canceled && ctx.Err() == nil && !node.isClosed() {
+			err = status.Error(codes.Unavailable, status.Convert(err).Message())
 		}
 		cancel()
 		release()

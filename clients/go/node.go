@@ -71,6 +71,12 @@ func (n *node) dropUser(channel *grpc.ClientConn) {
 	}
 }
 
+func (n *node) isClosed() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.closed
+}
+
 func (n *node) close() (err error) {
 	n.mu.Lock()
 	n.closed = true

@@ -160,6 +160,14 @@ func TestACancelledCreateClosesItsStream(t *testing.T) {
 	equal(t, n.createOne(t.Context()).message != nil, true)
 }
 
+func TestACallThatTheNodeCancelsIsRepeated(t *testing.T) {
+	n := newScriptedNode(t)
+	n.client.nodes[0].sends.fallBack()
+	done := n.create(t.Context())
+	first := n.respond(status.Error(codes.Canceled, "stopping"))
+	equal(t, must(n.respond(nil), <-done).requestID, first.requestID)
+}
+
 func TestACreateOnADeadStreamIsRepeatedAndInDoubtUnlessItEndedWithOK(t *testing.T) {
 	broken := status.Error(codes.Unavailable, "reset")
 	for end, want := range map[error]Reason{io.EOF: "DISKS_NEARLY_FULL", broken: ErrOutcomeUnknown} {
