@@ -85,6 +85,9 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
     # A second process on the same port must fail to start. With SO_REUSEPORT, the kernel would split the connections
     # between both processes.
     ("grpc.so_reuseport", 0),
+    # Beyond 1,000 calls that the event loop has yet to accept, gRPC would end calls with CANCELLED instead.
+    ("grpc.server.max_pending_requests", MAX_RPCS),
+    ("grpc.server.max_pending_requests_hard_limit", MAX_RPCS),
     ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),
     ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
     ("grpc.keepalive_permit_without_calls", 1),

@@ -17,6 +17,8 @@ logger = logging.getLogger(__name__)
 BYTES_PER_COST = 4_096
 # Calls are admitted while the cost of those in progress is below this.
 WINDOW = 500
+# One call counts for at most this much of the window, so that a large one does not make all others wait.
+LARGEST_SHARE = WINDOW // 2
 # The bounds of all queues together. With the window, they leave room for other calls within the interceptor's limit.
 MAX_WAITING_CALLS = 1_200
 MAX_WAITING_COST = 10_000
@@ -62,7 +64,7 @@ class Admission:
     async def enter(self, namespace: str, cost: int, timeout_s: float) -> None:
         """Returns when the call is admitted, after which `leave` must follow. Raises TooManyRequests."""
         if self._admitted_cost < WINDOW:
-            self._admitted_cost += cost
+            self._admitted_cost += min(cost, LARGEST_SHARE)
             return
         loop = asyncio.get_running_loop()
         now_s, most_s = loop.time(), min(LONGEST_WAIT_S, timeout_s * _WAIT_FRACTION)
@@ -84,13 +86,13 @@ class Admission:
             raise self._refusal(namespace, loop.time())
 
     def leave(self, cost: int) -> None:
-        self._admitted_cost -= cost
+        self._admitted_cost -= min(cost, LARGEST_SHARE)
         while self._queues and self._admitted_cost < WINDOW:
             namespace, queue = min(self._queues.items(), key=lambda item: item[1].turn)
             call = next(iter(queue.calls))
             if not call.verdict.cancelled():
                 self._turn, queue.turn = queue.turn, queue.turn + call.cost
-                self._admitted_cost += call.cost
+                self._admitted_cost += min(call.cost, LARGEST_SHARE)
                 call.verdict.set_result(True)
             self._dequeue(namespace, call)
 

@@ -100,7 +100,7 @@ class Creator:
         """Returns each send's result by its position, with the job unless all callers want only ids."""
         results: dict[int, tuple[Result, JobRecord | None]] = {}
         commands: dict[int, command_pb2.Command] = {}
-        for at, converted in (await self._convert_each(sends, context)).items():
+        for at, converted in sorted((await self._convert_each(sends, context)).items()):
             if isinstance(converted, RaftschedError):
                 results[at] = Rejected(converted), None
             else:

@@ -10,7 +10,6 @@ from itertools import groupby
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
 from raftsched.model.errors import FATAL, InvalidField, RaftschedError
 from raftsched.state.commands.create import CheckedJobs, check_create, write_create
 from raftsched.state.context import ApplyContext
@@ -22,8 +21,8 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES, K
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
 
-# Each request may have a job key of its own.
-MAX_REQUESTS = limits.BATCH_MAX_KEYS
+# More would delay the commands behind this one in the log.
+MAX_REQUESTS = 2_500
 
 
 class _Request(NamedTuple):
@@ -127,7 +126,8 @@ class _Creation:
 
 def _may_conflict(one: _Request) -> bool:
     """Whether a well-formed request can fail because of other jobs, or of calendars."""
-    return bool(one.job.name or one.job.schedule or one.job.upstreams) or one.create.HasField("job_keys")
+    is_restricted = any(policy.queues for policy in one.create.job_keys.policies)
+    return is_restricted or bool(one.job.name or one.job.schedule or one.job.upstreams)
 
 
 def _joined(requests: Sequence[_Request]) -> command_pb2.CreateJobs:

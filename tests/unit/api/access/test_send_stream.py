@@ -40,6 +40,11 @@ async def test_each_send_is_authorized_and_checked_alone(teams: Teams) -> None:
     assert await reasons(stream, send()) == ["OK"]
 
 
+async def test_the_first_send_gets_a_name_whatever_its_schedule(teams: Teams) -> None:
+    recurring = send(name="n", delay=None, cron={"expression": "@daily"})
+    assert await reasons(await opened(teams), recurring, send(name="n")) == ["OK", "NAME_TAKEN"]
+
+
 async def test_a_revoked_token_sends_nothing_more(teams: Teams) -> None:
     stream = await opened(teams)
     assert await reasons(stream, send()) == ["OK"]

@@ -13,7 +13,8 @@ from raftsched.model.errors import TooManyRequests
 async def full(monkeypatch: pytest.MonkeyPatch) -> Admission:
     monkeypatch.setattr(admission, "LONGEST_WAIT_S", 1_000)
     window = Admission()
-    await window.enter("first", WINDOW, 0)
+    for _ in range(WINDOW):
+        await window.enter("first", 1, 0)
     return window
 
 
@@ -26,6 +27,14 @@ async def queued(window: Admission, namespaces: str, served: list[str]) -> list[
     calls = [asyncio.create_task(call(namespace)) for namespace in namespaces]
     await asyncio.sleep(0)
     return calls
+
+
+async def test_two_large_calls_run_at_once() -> None:
+    window = Admission()
+    for _ in range(2):
+        await window.enter("a", 2 * WINDOW, 0)
+    with pytest.raises(TooManyRequests):
+        await window.enter("a", 1, 0)
 
 
 async def test_namespaces_take_turns(full: Admission) -> None:
