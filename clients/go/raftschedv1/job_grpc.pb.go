@@ -57,7 +57,7 @@ type JobServiceClient interface {
 	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
 	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
 	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-	// Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+	// Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
 	SendJobs(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SendJobsRequest, SendJobsResponse], error)
 	// Returns a job, by id or by name.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
@@ -267,7 +267,7 @@ type JobServiceServer interface {
 	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
 	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
 	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-	// Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+	// Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
 	SendJobs(grpc.BidiStreamingServer[SendJobsRequest, SendJobsResponse]) error
 	// Returns a job, by id or by name.
 	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)

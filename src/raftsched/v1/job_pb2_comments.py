@@ -4,7 +4,7 @@ COMMENTS = {
     'raftsched.v1.JobService.CreateJob': "Registers one job. Durable on a quorum's disks when this returns.",
     'raftsched.v1.JobService.BatchCreateJobs': 'Registers up to 10,000 jobs with up to 2,000 different job keys, all or none.',
     'raftsched.v1.JobService.BulkCreateJobs': 'Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails and is deduplicated as if it had been sent alone.',
-    'raftsched.v1.JobService.SendJobs': "Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles one message at a time, and responds to each in order. It checks the stream's token again for each message. If it ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect. Any other status is the error of all sends of the oldest such message. Since 0.5.0.",
+    'raftsched.v1.JobService.SendJobs': "Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles one message at a time, and responds to each in order. It checks the stream's token again for each message. If it ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect. Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.",
     'raftsched.v1.JobService.GetJob': 'Returns a job, by id or by name.',
     'raftsched.v1.JobService.ListJobs': 'Lists the jobs that match a filter. A page may be short; see SearchProgress.',
     'raftsched.v1.JobService.CancelJob': 'Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.',

@@ -152,7 +152,7 @@ class JobServiceServicer(object):
         """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
         one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
         ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-        Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+        Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

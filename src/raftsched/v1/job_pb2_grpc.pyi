@@ -51,7 +51,7 @@ class JobServiceStub:
     """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
     one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
     ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-    Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+    Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
     """
     GetJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]
     """Returns a job, by id or by name."""
@@ -103,7 +103,7 @@ class JobServiceAsyncStub(JobServiceStub):
     """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
     one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
     ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-    Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+    Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
     """
     GetJob: _aio.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]  # type: ignore[assignment]
     """Returns a job, by id or by name."""
@@ -176,7 +176,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
         one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
         ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-        Any other status is the error of all sends of the oldest such message. Since 0.5.0.
+        Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
         """
 
     @_abc_1.abstractmethod
