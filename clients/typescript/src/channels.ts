@@ -5,7 +5,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import {
   create,
   type DescMessage,
-  type DescMethod,
   type DescMethodServerStreaming,
   type DescMethodUnary,
   fromBinary,
@@ -15,17 +14,21 @@ import {
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
-import { type Client as Channel, type ChannelCredentials, type ServiceError, status } from "@grpc/grpc-js";
+import { type ServiceError, status } from "@grpc/grpc-js";
 import { type Config, checkedConfig, checkedMs, Dialer } from "./config.js";
-import { fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./errors.js";
+import { type Attempt, Connection, pathOf, same } from "./connection.js";
+import { cannotServe, fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./errors.js";
 import {
   type BulkCreateJobsRequest,
   BulkCreateJobsResponseSchema,
+  CreateJobRequestSchema,
   ReadOptionsSchema,
 } from "./gen/raftsched/v1/job_pb.js";
 import { checkMessage, checkOptions, type Shape } from "./options.js";
+import { SendPool } from "./send-streams.js";
 import { addToJson } from "./stringify.js";
 import { warnIfFileIsIgnored } from "./token.js";
+import { currentTrace } from "./trace.js";
 
 export interface CallOptions {
   /** Aborts the call, which then rejects with the signal's reason. */
@@ -40,7 +43,9 @@ export const CALL_OPTIONS: Shape<CallOptions> = { signal: "an AbortSignal", time
  * The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and it
  * doubles after each attempt that times out.
  */
-const FIRST_ATTEMPT_MS = 3_000;
+export const FIRST_ATTEMPT_MS = 3_000;
+/** A connection gets this long for its setup, even if the calls that wait for it have less time. */
+const CONNECT_MS = 5_000;
 export const FIRST_PAUSE_MS = 50;
 export const LONGEST_PAUSE_MS = 2_000;
 /** How long the client avoids a node after an error, and after a timeout. */
@@ -52,8 +57,9 @@ const NEVER_SENT =
 
 interface Node {
   address: string;
-  channel: Channel;
-  credentials: ChannelCredentials;
+  /** The connection for new calls and streams. The next call opens one if there is none. */
+  connection?: Connection;
+  sends: SendPool;
   avoidUntilMs: number;
 }
 
@@ -69,13 +75,7 @@ export class Channels {
   constructor(config: Config = {}) {
     this.#dialer = new Dialer(checkedConfig(config));
     warnIfFileIsIgnored(config.token, this.#dialer.token());
-    const credentials = this.#dialer.credentials();
-    this.#nodes = this.#dialer.addresses.map((address) => ({
-      address,
-      channel: this.#dialer.dial(address, credentials),
-      credentials,
-      avoidUntilMs: 0,
-    }));
+    this.#nodes = this.#dialer.addresses.map((address) => ({ address, sends: new SendPool(), avoidUntilMs: 0 }));
     this.#cursor = randomInt(this.#nodes.length);
   }
 
@@ -93,24 +93,23 @@ export class Channels {
     const { signal, timeoutMs = this.#dialer.timeoutMs } = options;
     const deadlineMs = performance.now() + checkedMs("timeoutMs", timeoutMs);
     const { encoded, requestId } = this.#prepare(method.input, request);
+    const trace = currentTrace();
+    const isCreate = method.input.typeName === CreateJobRequestSchema.typeName;
     // `bestError` is thrown if the call runs out of time. An error from a node is preferred to a network error, because
     // it is more informative. `inDoubt` means that an earlier attempt of a write may have taken effect.
     let bestError: RaftschedError | undefined;
     let inDoubt = false;
     let attemptTimeoutMs = FIRST_ATTEMPT_MS;
     let pauseMs = FIRST_PAUSE_MS;
-    for (let attempt = 1; !bestError || performance.now() < deadlineMs; attempt++) {
+    for (let attempts = 1; !bestError || performance.now() < deadlineMs; attempts++) {
       signal?.throwIfAborted();
       const node = this.#pick();
-      const { channel } = node;
+      const connection = this.#connectionOf(node);
       const token = this.#dialer.token();
-      const response = await this.#attempt(
-        node,
-        method,
-        encoded,
-        Math.min(attemptTimeoutMs, deadlineMs - performance.now()),
-        signal,
-      );
+      const beganMs = performance.now();
+      const endMs = Math.min(beganMs + attemptTimeoutMs, deadlineMs);
+      const attempt: Attempt = { method, request: encoded, trace, deadlineMs: endMs, signal, connection };
+      const response = await (isCreate ? node.sends.create(attempt) : connection.unary(attempt));
       if (!(response instanceof RaftschedError)) {
         const message = decodeResponse(method.output, response);
         if ("index" in message && typeof message.index === "bigint") this.#observeIndex(message.index);
@@ -120,7 +119,10 @@ export class Channels {
         }
         return message;
       }
+      // A signal is often a timeout. If all calls have a short one, nothing else would reveal a hung node.
+      if (signal?.aborted && signal.reason?.name === "TimeoutError") this.#replace(node, attempt.connection, beganMs);
       signal?.throwIfAborted();
+      inDoubt ||= attempt.lost === true;
       response.requestId = requestId;
       this.#observeIndex(BigInt(response.metadata.index ?? 0));
       // This attempt was rejected, but an earlier attempt may still have taken effect.
@@ -136,11 +138,18 @@ export class Channels {
         bestError = response;
       }
       const timedOut = response.code === status.DEADLINE_EXCEEDED;
-      this.#avoid(node, timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS, timedOut ? channel : undefined);
+      node.avoidUntilMs = performance.now() + (timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS);
+      if (timedOut && endMs < deadlineMs) this.#replace(node, attempt.connection, beganMs, true);
+      else if (cannotServe(response)) this.#replace(node, attempt.connection, beganMs);
       if (timedOut) attemptTimeoutMs *= 2;
-      if (attempt % this.#nodes.length === 0) {
-        pauseMs = await backOff(Math.min(pauseMs, Math.max(deadlineMs - performance.now(), 0) * 2), signal);
-      }
+      const leftMs = Math.max(deadlineMs - performance.now(), 0);
+      const retryAfterMs = response.reason === "OVERLOADED" ? Number(response.metadata.retry_after_ms) : 0;
+      if (retryAfterMs > 0) {
+        const delayMs = retryAfterMs * (1 + Math.random() / 2);
+        await pause(Math.min(delayMs, leftMs), signal);
+        signal?.throwIfAborted();
+        if (delayMs >= leftMs) break;
+      } else if (attempts % this.#nodes.length === 0) pauseMs = await backOff(Math.min(pauseMs, leftMs * 2), signal);
     }
     if (inDoubt) throw outcomeUnknown(bestError);
     if (bestError.reason === "UNAVAILABLE") {
@@ -165,9 +174,13 @@ export class Channels {
     for (let nodesLeft = this.#nodes.length - 1; ; nodesLeft--) {
       signal?.throwIfAborted();
       const node = this.#pick();
-      const call = node.channel.makeServerStreamRequest(pathOf(method), same, same, encoded, this.#dialer.metadata());
+      const connection = this.#connectionOf(node);
+      const { channel } = connection;
+      const call = channel.makeServerStreamRequest(pathOf(method), same, same, encoded, this.#dialer.metadata());
       const cancel = () => call.cancel();
       signal?.addEventListener("abort", cancel);
+      const keepProcessAlive = setInterval(() => {}, 3_600_000);
+      call.on("status", () => clearInterval(keepProcessAlive));
       try {
         for await (const response of call) {
           nodesLeft = 0;
@@ -177,8 +190,10 @@ export class Channels {
       } catch (cause) {
         signal?.throwIfAborted();
         const error = cause instanceof Error && "metadata" in cause ? fromRpc(cause as ServiceError) : cause;
-        if (!nodesLeft || !(error instanceof RaftschedError && isRetryable(error))) throw error;
-        this.#avoid(node, AVOID_AFTER_ERROR_MS);
+        if (!(error instanceof RaftschedError && isRetryable(error))) throw error;
+        node.avoidUntilMs = performance.now() + AVOID_AFTER_ERROR_MS;
+        if (cannotServe(error)) this.#replace(node, connection, performance.now());
+        if (!nodesLeft) throw error;
       } finally {
         signal?.removeEventListener("abort", cancel);
         // If the caller stops iterating, the cancel emits an error event, which must be ignored.
@@ -190,28 +205,10 @@ export class Channels {
   /** Closes the connections. An idle client does not keep the process alive, so scripts need not call this. */
   close(): void {
     this.#closed = true;
-    for (const node of this.#nodes) node.channel.close();
-  }
-
-  #attempt(node: Node, method: DescMethod, request: Buffer, withinMs: number, signal?: AbortSignal) {
-    return new Promise<Buffer | RaftschedError>((resolve) => {
-      const cancel = () => call.cancel();
-      const options = { deadline: Date.now() + Math.ceil(withinMs) };
-      const metadata = this.#dialer.metadata();
-      const call = node.channel.makeUnaryRequest(
-        pathOf(method),
-        same,
-        same,
-        request,
-        metadata,
-        options,
-        (error, response) => {
-          signal?.removeEventListener("abort", cancel);
-          resolve(error ? fromRpc(error) : (response as Buffer));
-        },
-      );
-      signal?.addEventListener("abort", cancel);
-    });
+    for (const { sends, connection } of this.#nodes) {
+      sends.close();
+      connection?.channel.close();
+    }
   }
 
   /** Encodes the request, and fills in its request id and read options if it has such fields. */
@@ -235,17 +232,25 @@ export class Channels {
     if (index > this.#index) this.#index = index;
   }
 
+  #connectionOf(node: Node): Connection {
+    node.connection ??= new Connection(this.#dialer, node.address);
+    return node.connection;
+  }
+
   /**
-   * Avoids a node that has failed. It also replaces the node's channel if that is `silent`, because its connection may
-   * be dead, or if the TLS files have changed. Calls that are in flight on the old channel continue.
+   * Gives later calls another connection after a failed attempt, because a balancer or another IP address may lead to a
+   * better node. The calls and streams on the old connection continue. A connection that is still being set up is kept
+   * unless it `isSilent` or the TLS files have changed.
    */
-  #avoid(node: Node, forMs: number, silent?: Channel): void {
-    node.avoidUntilMs = performance.now() + forMs;
-    const credentials = this.#dialer.credentials();
-    if ((credentials === node.credentials && node.channel !== silent) || this.#closed) return;
-    node.channel.close();
-    node.channel = this.#dialer.dial(node.address, credentials);
-    node.credentials = credentials;
+  #replace(node: Node, suspect: Connection, beganMs: number, isSilent = false): void {
+    const nowMs = performance.now();
+    // A stream that has responded in the second half of the attempt probably leads to another node.
+    node.sends.closeIdle((beganMs + nowMs) / 2);
+    if (node.connection !== suspect) return;
+    const isStarting = !isSilent && !suspect.isReady && nowMs - suspect.openedMs < CONNECT_MS;
+    if (isStarting && suspect.credentials === this.#dialer.credentials()) return;
+    suspect.channel.close();
+    node.connection = undefined;
   }
 
   /** Returns the next node in round-robin order that is not being avoided. If all nodes are, it rotates through all. */
@@ -262,10 +267,6 @@ function decodeResponse<O extends DescMessage>(schema: O, encoded: Uint8Array): 
   const message = fromBinary(schema, encoded);
   addToJson(message);
   return message;
-}
-
-export function pathOf(method: DescMethod): string {
-  return `/${method.parent.typeName}/${method.name}`;
 }
 
 /** Sleeps for 50 to 100 % of `pauseMs`, or until the signal aborts. Returns the next, doubled pause. */
@@ -285,5 +286,3 @@ function outcomeUnknown({ code, message, requestId }: RaftschedError): Raftsched
   const error = new RaftschedError(code, "OUTCOME_UNKNOWN", `the request may still take effect: ${message}`);
   return Object.assign(error, { requestId });
 }
-
-const same = (encoded: Buffer) => encoded;

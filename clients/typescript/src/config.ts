@@ -1,9 +1,10 @@
 /** The connection settings: node addresses, token and TLS, from options or the environment. */
 
 import { hostname, userInfo } from "node:os";
-import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
+import { type ChannelCredentials, type ChannelOptions, type Client, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
 import { checkOptions, type Shape } from "./options.js";
+import { Rotation } from "./sockets.js";
 import { credentialsSource, serverNameOptions, type Tls } from "./tls.js";
 import { type TokenSource, tokenSource, type Warn } from "./token.js";
 
@@ -73,6 +74,7 @@ export class Dialer {
   readonly credentials: () => ChannelCredentials;
   readonly #caller: string;
   readonly token: TokenSource;
+  readonly #rotations = new Map<string, Rotation>();
 
   constructor({ nodes, token, tls, caller, timeoutMs = 30_000 }: Config, warn?: Warn) {
     const named = nodes ?? process.env.RAFTSCHED_NODES?.match(/[^\s,]+/g) ?? DEV_NODES;
@@ -86,9 +88,11 @@ export class Dialer {
     this.token = tokenSource(token, warn);
   }
 
-  /** Returns a new channel to one node. The channel connects at its first call. */
+  /** Returns a new channel to one node. The channel connects at its first call, and keeps no process alive. */
   dial(address: string, credentials = this.credentials()): Client {
-    return new Client(`dns:${address}`, credentials, { ...CHANNEL_OPTIONS, ...serverNameOptions(address) });
+    const rotation = this.#rotations.get(address) ?? new Rotation();
+    this.#rotations.set(address, rotation);
+    return rotation.open(address, credentials, { ...CHANNEL_OPTIONS, ...serverNameOptions(address) });
   }
 
   /** Returns the metadata for a call: the caller's name and the token. */

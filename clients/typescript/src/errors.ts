@@ -47,9 +47,32 @@ export function invalid(field: string, problem: string): RaftschedError {
 
 export function fromRpc({ code, details, metadata }: StatusObject): RaftschedError {
   const [encoded] = metadata.get("grpc-status-details-bin");
+  if (!(encoded instanceof Uint8Array)) return fromTransport(code, details);
   // The stubs lack google.rpc.Status, but CreateError has the same fields and can decode it.
-  const attached = encoded instanceof Uint8Array ? fromBinary(CreateErrorSchema, encoded).details : [];
-  return fromStatus({ code, message: details, details: attached });
+  return fromStatus({ code, message: details, details: fromBinary(CreateErrorSchema, encoded).details });
+}
+
+/** The errors that no node has sent. Their reasons do not show that, because a node has UNAUTHENTICATED too. */
+const networkErrors = new WeakSet<RaftschedError>();
+
+export function networkError(code: status, message: string): RaftschedError {
+  const error = new RaftschedError(code, String(status[code]), message);
+  networkErrors.add(error);
+  return error;
+}
+
+/** Recognizes a proxy's page and an incomplete response, which grpc-js distinguishes only by their text. */
+function fromTransport(code: status, text: string): RaftschedError {
+  if (/RST_STREAM|^(No message received|No status information|Write error|Received HTTP status code 200)/.test(text)) {
+    return networkError(status.UNAVAILABLE, `the response is incomplete: ${text}`);
+  }
+  // With the status 200, grpc-js takes a page's first characters for a length. The lowest character is the tab.
+  const isText = Number(/^Received message larger than max \((\d+)/.exec(text)?.[1]) >= 0x09000000;
+  const http = isText ? "200" : /^Received HTTP status code (\d+)/.exec(text)?.[1];
+  if (!http) return networkError(code, text);
+  const mayHaveForwarded = /^[25]/.test(http);
+  const message = `a proxy or web server responded with HTTP ${http} instead of gRPC`;
+  return networkError(mayHaveForwarded ? status.UNAVAILABLE : code, message);
 }
 
 export function fromStatus({
@@ -65,25 +88,26 @@ export function fromStatus({
   return error;
 }
 
-/** Whether a retryable error comes from gRPC or a proxy, and not from a node's response. */
+/** Whether an error comes from gRPC or a proxy, and not from a node's response. */
 export function isFromNetwork(error: RaftschedError): boolean {
-  return error.reason === status[error.code];
+  return networkErrors.has(error);
+}
+
+/** Whether an error suggests that the node behind a connection cannot serve calls. */
+export function cannotServe({ code }: RaftschedError): boolean {
+  // If a connection closes during a call, grpc-js may report CANCELLED.
+  return [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED].includes(code);
 }
 
 export function isRetryable(error: RaftschedError): boolean {
-  return (
-    // If a connection closes during a call, grpc-js reports CANCELLED, or INTERNAL with RST_STREAM.
-    [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED].includes(error.code) ||
-    (error.reason === "INTERNAL" && error.message.includes("RST_STREAM")) ||
-    ["OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED"].includes(error.reason)
-  );
+  return cannotServe(error) || ["OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED"].includes(error.reason);
 }
 
 /**
  * Returns the raw values of the string or message field with the number `wanted`. Google's error details are decoded by
  * hand in this way, because the package has no stubs for them.
  */
-function fieldsOf(message: Uint8Array | undefined, wanted: number): Uint8Array[] {
+export function fieldsOf(message: Uint8Array | undefined, wanted: number): Uint8Array[] {
   const reader = new BinaryReader(message ?? new Uint8Array());
   const values = [];
   while (reader.pos < reader.len) {

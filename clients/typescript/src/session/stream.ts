@@ -3,9 +3,9 @@
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type ClientDuplexStream, type StatusObject, status } from "@grpc/grpc-js";
-import { pathOf } from "../channels.js";
 import type { Dialer } from "../config.js";
-import { fromRpc, RaftschedError } from "../errors.js";
+import { pathOf } from "../connection.js";
+import { fromRpc, networkError, type RaftschedError } from "../errors.js";
 import {
   type JobKind,
   NodeExchangeSchema,
@@ -86,9 +86,7 @@ export class Stream {
       this.#call.on("status", (result: StatusObject) => {
         this.#closing = true;
         channel.close();
-        const error = this.#dropped
-          ? new RaftschedError(status.UNAVAILABLE, "UNAVAILABLE", "no response")
-          : fromRpc(result);
+        const error = this.#dropped ? networkError(status.UNAVAILABLE, "no response") : fromRpc(result);
         // Resolving is deferred, because messages that arrived with the status are still in the call's buffer.
         setImmediate(resolve, result.code === status.OK ? undefined : error);
       });
