@@ -94,6 +94,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	}
 	message := proto.Clone(request.(proto.Message))
 	requestID := c.prepare(message.ProtoReflect())
+	_, isBulk := message.(*pb.BulkCreateJobsRequest)
 	// bestError is returned if the call runs out of time. An error from a node is preferred to a network error, because
 	// it is more informative. inDoubt means that an earlier attempt of a write may have taken effect.
 	var bestError *Error
@@ -104,7 +105,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		token, began := c.config.tokens.get(), time.Now()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
 		channel, release := node.acquire()
-		var got delivery
+		got := delivery{channel: channel}
 		var err error
 		if create, ok := message.(*pb.CreateJobRequest); ok && slices.Contains(options, preferStream) {
 			got, err = node.sends.create(attemptCtx, channel, create, response.(*pb.CreateJobResponse))
@@ -139,7 +140,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		if !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
 			return failure
 		}
-		if requestID != "" && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && got.reached) {
+		if (requestID != "" || isBulk) && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && got.reached) {
 			inDoubt = true
 		}
 		if bestError == nil || !failure.fromNetwork() || bestError.fromNetwork() && ctx.Err() == nil {
@@ -147,7 +148,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		}
 		// A connection that is still being set up when the caller's own deadline ends is not suspect.
 		if cannotServe(err) && (got.reached || time.Since(began) >= timeout) {
-			if err := node.replace(channel); err != nil {
+			// A stream that has responded in the second half of the attempt probably leads to another node.
+			node.sends.closeIdle(began.Add(time.Since(began) / 2))
+			if err := node.replace(got.channel); err != nil {
 				return err
 			}
 		}

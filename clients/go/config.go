@@ -93,10 +93,11 @@ func (c Config) withIdentity(ctx context.Context) context.Context {
 }
 
 // dial returns a channel to one node. The channel connects at its first call.
-func (c Config) dial(address string) (*grpc.ClientConn, error) {
+func (c Config) dial(address string, dialer *rotatingDialer) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(c.security),
 		grpc.WithNoProxy(),
+		grpc.WithContextDialer(dialer.dial),
 		// With its adaptive windows, gRPC would ping the node after nearly every message that it receives.
 		grpc.WithStaticStreamWindowSize(windowBytes),
 		grpc.WithStaticConnWindowSize(windowBytes),

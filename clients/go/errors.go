@@ -1,7 +1,9 @@
 package raftsched
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -68,9 +70,6 @@ func (e *Error) retryable() bool {
 	switch e.Reason {
 	case "OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED":
 		return true
-	case "INTERNAL":
-		// RST_STREAM means that a proxy has aborted the call.
-		return strings.Contains(e.Message, "RST_STREAM")
 	}
 	return e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded
 }
@@ -89,7 +88,8 @@ func (e *Error) retryDelay() time.Duration {
 
 // cannotServe reports whether a gRPC error suggests that the node behind a connection cannot serve calls.
 func cannotServe(err error) bool {
-	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
+	code := transportStatus(err).Code()
+	return code == codes.Unavailable || code == codes.DeadlineExceeded
 }
 
 // hasErrorInfo reports whether a gRPC error has a reason from raftsched, which those of gRPC and of proxies lack.
@@ -107,8 +107,34 @@ func invalid(field, format string, values ...any) *Error {
 	return &Error{Code: codes.InvalidArgument, Reason: ErrInvalidField, Field: field, Message: message}
 }
 
+// gRPC distinguishes these errors only by their text.
+var (
+	httpStatus = regexp.MustCompile(`^unexpected HTTP status code received from server: (\d+)`)
+	incomplete = regexp.MustCompile(`RST_STREAM|without sending trailers|unexpected EOF|received no response message|^$`)
+)
+
+// transportStatus returns the status of a gRPC error. It recognizes a proxy's page and an incomplete response, and
+// gives them the code Unavailable if a node may have received the request.
+func transportStatus(err error) *status.Status {
+	original := status.Convert(err)
+	code, text := original.Code(), original.Message()
+	if hasErrorInfo(err) {
+		return original
+	}
+	if found := httpStatus.FindStringSubmatch(text); found != nil {
+		if class := found[1][0]; class == '2' || class == '5' {
+			code = codes.Unavailable
+		}
+		return status.Newf(code, "a proxy or web server responded with HTTP %s instead of gRPC", found[1])
+	}
+	if (code == codes.Internal || code == codes.Unknown) && incomplete.MatchString(text) {
+		return status.New(codes.Unavailable, "the response is incomplete: "+cmp.Or(text, "it has no status"))
+	}
+	return original
+}
+
 func fromRPC(err error, tokens *tokenSource) *Error {
-	response := status.Convert(err)
+	response := transportStatus(err)
 	typed := &Error{Code: response.Code(), Reason: reasonOf(response.Code()), Message: tokens.mask(response.Message())}
 	for _, detail := range response.Details() {
 		switch detail := detail.(type) {

@@ -27,12 +27,15 @@ type node struct {
 }
 
 func newNode(config Config, address string) (*node, error) {
-	dial := func() (*grpc.ClientConn, error) { return config.dial(address) }
+	var dialer rotatingDialer
+	dial := func() (*grpc.ClientConn, error) { return config.dial(address, &dialer) }
 	channel, err := dial()
 	if err != nil {
 		return nil, err
 	}
-	return &node{dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}, nil
+	n := &node{dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}
+	n.sends.acquire = n.acquire
+	return n, nil
 }
 
 // acquire returns the current channel, which stays open until release is called.

@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"context"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -26,18 +27,24 @@ const (
 	maxSendBytes = 512 << 10
 	// A node ends an idle stream after 45 s.
 	sendStreamIdleTimeout = 30 * time.Second
-	// How long creates use CreateJob after a new stream has failed.
+	// A node sends a stream's headers at once. Without them, a balancer may have led the stream to a hung node.
+	headersTimeout = time.Second
+	// How long no stream is opened after a new one has failed.
 	unaryFallback = time.Minute
 )
+
+var errNoHeaders = errors.New("the headers of a new stream are overdue")
 
 // preferStream marks a call of CreateJob that may travel on a SendJobs stream.
 var preferStream grpc.CallOption = streamOption{}
 
 type streamOption struct{ grpc.EmptyCallOption }
 
-// sendPool holds the SendJobs streams to one address. Each stream carries one create at a time. An idle stream does
-// not count as a user of its channel, and ends when the channel is closed.
+// sendPool holds the SendJobs streams to one address. Each stream carries one create at a time. Behind an HTTP/2
+// balancer, each may lead to another node, so a stream that works stays in use when its channel is replaced.
 type sendPool struct {
+	acquire func() (channel *grpc.ClientConn, release func())
+
 	mu sync.Mutex
 	// idle has the most recently used stream last, and busy counts the streams that carry a create.
 	idle       []*sendStream
@@ -51,12 +58,15 @@ type sendStream struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	// call is nil until the first send, and expiry runs while the stream is idle.
-	call   pb.JobService_SendJobsClient
-	expiry *time.Timer
+	call      pb.JobService_SendJobsClient
+	expiry    *time.Timer
+	responded time.Time
 }
 
 // delivery describes how far one attempt of a call got.
 type delivery struct {
+	// channel has carried the attempt's last request.
+	channel *grpc.ClientConn
 	// reached means that the attempt's last request had a connection.
 	reached bool
 	// lost means that a stream broke while it carried the request, which may have taken effect.
@@ -68,24 +78,30 @@ func (p *sendPool) create(
 	ctx context.Context, channel *grpc.ClientConn, request *pb.CreateJobRequest, response *pb.CreateJobResponse,
 ) (got delivery, err error) {
 	send, headers := newSend(ctx, request)
-	for mayReuse := true; ctx.Err() == nil && proto.Size(send) <= maxSendBytes; mayReuse = false {
-		stream := p.take(channel, headers, mayReuse)
+	for ctx.Err() == nil && proto.Size(send) <= maxSendBytes {
+		stream := p.take(headers)
 		if stream == nil {
 			break
 		}
 		isNew := stream.call == nil
 		outcome, sent, err := stream.exchange(ctx, send)
-		p.release(stream, err == nil)
-		got.reached = stream.call != nil
+		got.channel, got.reached = stream.channel, stream.call != nil
 		if err == nil {
-			return got, unpackOutcome(outcome, response)
+			err = unpackOutcome(outcome, response)
+			p.release(stream, !cannotServe(err))
+			return got, err
+		}
+		p.release(stream, false)
+		if err == errNoHeaders && ctx.Err() == nil {
+			got.lost = true
+			continue
 		}
 		unsupported := status.Code(err) == codes.Unimplemented
 		if hasErrorInfo(err) && !unsupported && (isNew || sent) {
 			return got, err
 		}
-		if unsupported || isNew && sent && ctx.Err() != context.Canceled {
-			p.fallBack()
+		if unsupported || isNew && (sent || got.lost) && ctx.Err() != context.Canceled {
+			p.fallBack(unaryFallback)
 		}
 		if ctx.Err() != nil {
 			return got, status.FromContextError(ctx.Err()).Err()
@@ -95,50 +111,70 @@ func (p *sendPool) create(
 		if isNew {
 			break
 		}
+		p.closeIdle(time.Now())
 	}
+	got.channel = channel
 	got.reached, err = invokeUnary(ctx, channel, pb.JobService_CreateJob_FullMethodName, request, response)
+	// If CreateJob fails too, streaming was not the problem.
+	if cannotServe(err) {
+		p.fallBack(0)
+	}
 	return got, err
 }
 
 // take returns an idle or a new stream, or nil if the create must use CreateJob. It closes the idle streams that have
-// another channel or other headers, and all of them unless mayReuse is set.
-func (p *sendPool) take(channel *grpc.ClientConn, headers metadata.MD, mayReuse bool) *sendStream {
+// other headers.
+func (p *sendPool) take(headers metadata.MD) *sendStream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.busy == maxSendStreams || time.Now().Before(p.unaryUntil) {
-		return nil
-	}
-	p.busy++
 	for last := len(p.idle) - 1; last >= 0; last-- {
 		stream := p.idle[last]
 		p.idle = slices.Delete(p.idle, last, last+1)
-		expired := !stream.expiry.Stop()
-		if mayReuse && !expired && stream.channel == channel && maps.EqualFunc(stream.headers, headers, slices.Equal) {
+		if stream.expiry.Stop() && maps.EqualFunc(stream.headers, headers, slices.Equal) {
+			p.busy++
 			return stream
 		}
 		stream.cancel()
 	}
+	if p.busy == maxSendStreams || time.Now().Before(p.unaryUntil) {
+		return nil
+	}
+	p.busy++
 	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), headers))
+	channel, release := p.acquire()
+	context.AfterFunc(ctx, release)
 	return &sendStream{channel: channel, headers: headers, ctx: ctx, cancel: cancel}
 }
 
-// release keeps a stream for later creates if it has responded and is still open, and closes it otherwise.
-func (p *sendPool) release(stream *sendStream, responded bool) {
+// closeIdle closes the idle streams that have not responded since that time.
+func (p *sendPool) closeIdle(since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.idle) > 0 && !p.idle[0].responded.After(since) {
+		p.idle[0].expiry.Stop()
+		p.idle[0].cancel()
+		p.idle = slices.Delete(p.idle, 0, 1)
+	}
+}
+
+// release keeps a stream for later creates if its node can serve and it is still open, and closes it otherwise.
+func (p *sendPool) release(stream *sendStream, canServe bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.busy--
-	if !responded || stream.ctx.Err() != nil {
+	if !canServe || stream.ctx.Err() != nil {
 		stream.cancel()
 		return
 	}
 	stream.expiry = time.AfterFunc(sendStreamIdleTimeout, stream.cancel)
-	p.idle = append(p.idle, stream)
+	stream.responded = time.Now()
+	p.idle, p.unaryUntil = append(p.idle, stream), time.Time{}
 }
 
-func (p *sendPool) fallBack() {
+func (p *sendPool) fallBack(duration time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.unaryUntil = time.Now().Add(unaryFallback)
+	p.unaryUntil = time.Now().Add(duration)
 }
 
 // exchange sends one create and waits for its outcome. If ctx ends first, it closes the stream.
@@ -150,7 +186,8 @@ func (s *sendStream) exchange(ctx context.Context, send *pb.Send) (_ *pb.CreateO
 			s.cancel()
 		}
 	}()
-	if s.call == nil {
+	isNew := s.call == nil
+	if isNew {
 		if s.call, err = pb.NewJobServiceClient(s.channel).SendJobs(s.ctx); err != nil {
 			return nil, false, err
 		}
@@ -162,6 +199,14 @@ func (s *sendStream) exchange(ctx context.Context, send *pb.Send) (_ *pb.CreateO
 		sent = true
 	} else if err != io.EOF {
 		return nil, false, err
+	}
+	if isNew {
+		overdue := time.AfterFunc(headersTimeout, s.cancel)
+		// If the stream has ended, Recv returns its status.
+		_, _ = s.call.Header()
+		if !overdue.Stop() {
+			return nil, sent, errNoHeaders
+		}
 	}
 	response, err := s.call.Recv()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,6 +38,8 @@ type scriptedNode struct {
 	pb.UnimplementedJobServiceServer
 	client   *Client
 	arrivals chan arrival
+	// hangsOnce makes the next stream get no headers.
+	hangsOnce atomic.Bool
 }
 
 func newScriptedNode(t *testing.T) *scriptedNode {
@@ -65,6 +68,11 @@ func (n *scriptedNode) CreateJob(ctx context.Context, request *pb.CreateJobReque
 }
 
 func (n *scriptedNode) SendJobs(stream pb.JobService_SendJobsServer) error {
+	if n.hangsOnce.Swap(false) {
+		<-stream.Context().Done()
+		return nil
+	}
+	stream.SendHeader(nil)
 	for {
 		message, err := stream.Recv()
 		if err == nil {
@@ -162,7 +170,7 @@ func TestACancelledCreateClosesItsStream(t *testing.T) {
 
 func TestACallThatTheNodeCancelsIsRepeated(t *testing.T) {
 	n := newScriptedNode(t)
-	n.client.nodes[0].sends.fallBack()
+	n.client.nodes[0].sends.fallBack(unaryFallback)
 	done := n.create(t.Context())
 	first := n.respond(status.Error(codes.Canceled, "stopping"))
 	equal(t, must(n.respond(nil), <-done).requestID, first.requestID)
@@ -182,6 +190,7 @@ func TestACreateOnADeadStreamIsRepeatedAndInDoubtUnlessItEndedWithOK(t *testing.
 }
 
 func TestCreatesAreUnaryForAWhileIfTheFirstStreamFails(t *testing.T) {
+	t.Parallel()
 	for _, hangs := range []bool{false, true} {
 		n := newScriptedNode(t)
 		done, first := n.create(t.Context()), <-n.arrivals
@@ -196,6 +205,13 @@ func TestCreatesAreUnaryForAWhileIfTheFirstStreamFails(t *testing.T) {
 	}
 }
 
+func TestAStreamWithoutHeadersGivesWayToAnotherStream(t *testing.T) {
+	t.Parallel()
+	n := newScriptedNode(t)
+	n.hangsOnce.Store(true)
+	equal(t, n.createOne(t.Context()).message != nil, true)
+}
+
 func TestANodeThatCannotServeGetsAnotherConnectionWhileOtherCallsFinish(t *testing.T) {
 	for _, reason := range []string{"NO_QUORUM", "OUTCOME_UNKNOWN", "NODE_DRAINING"} {
 		n := newScriptedNode(t)
@@ -203,12 +219,15 @@ func TestANodeThatCannotServeGetsAnotherConnectionWhileOtherCallsFinish(t *testi
 		done := n.create(t.Context())
 		first, second := n.respond(refusal(codes.Unavailable, reason, nil)), n.respond(nil)
 		equal(t, first.connection() != second.connection(), true)
+		equal(t, <-done, nil)
 		held.reply <- nil
-		equal(t, errors.Join(<-done, <-other), nil)
+		equal(t, <-other, nil)
+		equal(t, n.createOne(t.Context()).ctx == held.ctx, true)
 	}
 }
 
 func TestAnOverloadedNodeKeepsItsConnectionAndSetsTheDelay(t *testing.T) {
+	t.Parallel()
 	n := newScriptedNode(t)
 	overloaded := func(delayMs string) error {
 		return refusal(codes.ResourceExhausted, "OVERLOADED", map[string]string{"retry_after_ms": delayMs})

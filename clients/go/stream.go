@@ -84,9 +84,10 @@ func (st *stream) drop() {
 func (s *session) stayConnected(ctx context.Context, address string) {
 	// logged is the cause that was logged last in this outage.
 	pause, logged := firstPause, ""
+	var dialer rotatingDialer
 	for ctx.Err() == nil {
 		began := time.Now()
-		joined, err := s.connect(ctx, address)
+		joined, err := s.connect(ctx, address, &dialer)
 		// The backoff is reset only after a stream that lasted, because a node that is shutting down accepts a stream
 		// and then closes it immediately.
 		if joined && time.Since(began) > longestPause {
@@ -122,8 +123,8 @@ func causeOf(failure *Error) string { return numbers.ReplaceAllString(failure.Er
 
 // connect opens one stream and serves it until it ends. Each stream gets a new connection, because the previous
 // connection may be dead.
-func (s *session) connect(ctx context.Context, address string) (joined bool, err error) {
-	channel, err := s.client.config.dial(address)
+func (s *session) connect(ctx context.Context, address string, dialer *rotatingDialer) (joined bool, err error) {
+	channel, err := s.client.config.dial(address, dialer)
 	if err != nil {
 		return false, err
 	}
