@@ -10,7 +10,7 @@ from itertools import takewhile
 
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
-from tests.reference import advice, key_calls, tree_calls
+from tests.reference import advice, key_calls, result_waits, tree_calls
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
 from tests.reference.specs import SECRET, is_key_taken, is_tenant_full
 from tests.reference.world import RuleBroken, Step, World, attempt
@@ -31,6 +31,7 @@ RULES = {
     12: "A spawn makes one list of children, a wait ends when it is over, and a cancel reaches the whole tree.",
     13: "Concurrency limits count running executions, and no others.",
     14: "A job key has at most one job that has begun and one that waits, and each send reaches the right one.",
+    15: "A wait for a result ends exactly when polling would.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -315,4 +316,5 @@ THEN: dict[Check, int] = {
     past_ticks_are_explained: 10,
     tree_calls.trees_are_shown: 12,
     key_calls.keys_are_shown: 14,
+    result_waits.waits_end_as_polls_do: 15,
 }

@@ -9,6 +9,7 @@ package raftschedv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -3096,11 +3097,217 @@ func (x *GetResultResponse) GetEncoding() ResultEncoding {
 	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
 }
 
+type WaitForResultsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A job stands for its newest execution, or for its first if it has not fired yet.
+	JobIds []uint64 `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
+	// The two lists have 1–1,000 ids together.
+	ExecutionIds []uint64 `protobuf:"varint,2,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
+	// Up to 25 s. When unset, the call returns at once.
+	Timeout       *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitForResultsRequest) Reset() {
+	*x = WaitForResultsRequest{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitForResultsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitForResultsRequest) ProtoMessage() {}
+
+func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitForResultsRequest.ProtoReflect.Descriptor instead.
+func (*WaitForResultsRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *WaitForResultsRequest) GetJobIds() []uint64 {
+	if x != nil {
+		return x.JobIds
+	}
+	return nil
+}
+
+func (x *WaitForResultsRequest) GetExecutionIds() []uint64 {
+	if x != nil {
+		return x.ExecutionIds
+	}
+	return nil
+}
+
+func (x *WaitForResultsRequest) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+type WaitForResultsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each id that has ended, and for each job that has an execution, in no particular order. After 1 MiB of
+	// results, the rest is left for the next call.
+	Outcomes      []*AwaitedResult `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	Index         uint64           `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitForResultsResponse) Reset() {
+	*x = WaitForResultsResponse{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitForResultsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitForResultsResponse) ProtoMessage() {}
+
+func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitForResultsResponse.ProtoReflect.Descriptor instead.
+func (*WaitForResultsResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *WaitForResultsResponse) GetOutcomes() []*AwaitedResult {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+func (x *WaitForResultsResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type AwaitedResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 if the request named the execution.
+	JobId uint64 `protobuf:"varint,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// 0 if the job has ended without an execution. To keep waiting for the same run of a recurring job, use this id.
+	ExecutionId uint64 `protobuf:"varint,2,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// The execution has succeeded, is a dead letter or was cancelled; or the job can no longer run; or the id does not
+	// exist. GetExecution and GetJob have the details.
+	Ended     bool `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	Succeeded bool `protobuf:"varint,4,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	// The handler's result, after a success.
+	Result        []byte         `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
+	Encoding      ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitedResult) Reset() {
+	*x = AwaitedResult{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitedResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitedResult) ProtoMessage() {}
+
+func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitedResult.ProtoReflect.Descriptor instead.
+func (*AwaitedResult) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *AwaitedResult) GetJobId() uint64 {
+	if x != nil {
+		return x.JobId
+	}
+	return 0
+}
+
+func (x *AwaitedResult) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *AwaitedResult) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *AwaitedResult) GetSucceeded() bool {
+	if x != nil {
+		return x.Succeeded
+	}
+	return false
+}
+
+func (x *AwaitedResult) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *AwaitedResult) GetEncoding() ResultEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
+}
+
 var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\n" +
 	"\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
@@ -3359,7 +3566,21 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x11GetResultResponse\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x128\n" +
-	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding*\x9f\x02\n" +
+	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"\x8a\x01\n" +
+	"\x15WaitForResultsRequest\x12\x17\n" +
+	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12#\n" +
+	"\rexecution_ids\x18\x02 \x03(\x04R\fexecutionIds\x123\n" +
+	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"g\n" +
+	"\x16WaitForResultsResponse\x127\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.AwaitedResultR\boutcomes\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xcf\x01\n" +
+	"\rAwaitedResult\x12\x15\n" +
+	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12!\n" +
+	"\fexecution_id\x18\x02 \x01(\x04R\vexecutionId\x12\x14\n" +
+	"\x05ended\x18\x03 \x01(\bR\x05ended\x12\x1c\n" +
+	"\tsucceeded\x18\x04 \x01(\bR\tsucceeded\x12\x16\n" +
+	"\x06result\x18\x05 \x01(\fR\x06result\x128\n" +
+	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding*\x9f\x02\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_PENDING\x10\x01\x12\x1a\n" +
@@ -3401,7 +3622,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x15RESULT_ENCODING_BYTES\x10\x01\x12\x18\n" +
 	"\x14RESULT_ENCODING_TEXT\x10\x02\x12\x18\n" +
 	"\x14RESULT_ENCODING_JSON\x10\x03\x12\x1e\n" +
-	"\x1aRESULT_ENCODING_JSON_BYTES\x10\x042\x86\t\n" +
+	"\x1aRESULT_ENCODING_JSON_BYTES\x10\x042\xe3\t\n" +
 	"\x10ExecutionService\x12U\n" +
 	"\fGetExecution\x12!.raftsched.v1.GetExecutionRequest\x1a\".raftsched.v1.GetExecutionResponse\x12[\n" +
 	"\x0eListExecutions\x12#.raftsched.v1.ListExecutionsRequest\x1a$.raftsched.v1.ListExecutionsResponse\x12s\n" +
@@ -3410,7 +3631,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x0fCancelExecution\x12$.raftsched.v1.CancelExecutionRequest\x1a%.raftsched.v1.CancelExecutionResponse\x12[\n" +
 	"\x0eRetryExecution\x12#.raftsched.v1.RetryExecutionRequest\x1a$.raftsched.v1.RetryExecutionResponse\x12I\n" +
 	"\bRetryJob\x12\x1d.raftsched.v1.RetryJobRequest\x1a\x1e.raftsched.v1.RetryJobResponse\x12L\n" +
-	"\tGetResult\x12\x1e.raftsched.v1.GetResultRequest\x1a\x1f.raftsched.v1.GetResultResponse\x12^\n" +
+	"\tGetResult\x12\x1e.raftsched.v1.GetResultRequest\x1a\x1f.raftsched.v1.GetResultResponse\x12[\n" +
+	"\x0eWaitForResults\x12#.raftsched.v1.WaitForResultsRequest\x1a$.raftsched.v1.WaitForResultsResponse\x12^\n" +
 	"\x0fListDeadLetters\x12$.raftsched.v1.ListDeadLettersRequest\x1a%.raftsched.v1.ListDeadLettersResponse\x12d\n" +
 	"\x11ListFailureGroups\x12&.raftsched.v1.ListFailureGroupsRequest\x1a'.raftsched.v1.ListFailureGroupsResponse\x12d\n" +
 	"\x11ReplayDeadLetters\x12&.raftsched.v1.ReplayDeadLettersRequest\x1a'.raftsched.v1.ReplayDeadLettersResponse\x12g\n" +
@@ -3430,7 +3652,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -3471,109 +3693,118 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(*RetryJobResponse)(nil),               // 36: raftsched.v1.RetryJobResponse
 	(*GetResultRequest)(nil),               // 37: raftsched.v1.GetResultRequest
 	(*GetResultResponse)(nil),              // 38: raftsched.v1.GetResultResponse
-	nil,                                    // 39: raftsched.v1.ExecutionFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),          // 40: google.protobuf.Timestamp
-	(*Parent)(nil),                         // 41: raftsched.v1.Parent
-	(*ChildCounts)(nil),                    // 42: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 43: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 44: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 45: raftsched.v1.JobName
+	(*WaitForResultsRequest)(nil),          // 39: raftsched.v1.WaitForResultsRequest
+	(*WaitForResultsResponse)(nil),         // 40: raftsched.v1.WaitForResultsResponse
+	(*AwaitedResult)(nil),                  // 41: raftsched.v1.AwaitedResult
+	nil,                                    // 42: raftsched.v1.ExecutionFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),          // 43: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 44: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 45: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 46: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 47: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 48: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 49: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	40, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	43, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	40, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	40, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	40, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	40, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	40, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	43, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	43, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	43, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	43, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	43, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
 	9,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	40, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	43, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
 	7,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	41, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
-	42, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	44, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	45, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
 	6,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
-	40, // 14: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	43, // 14: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
 	0,  // 15: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	39, // 16: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	40, // 17: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	40, // 18: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	40, // 19: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	40, // 20: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	40, // 21: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	42, // 16: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	43, // 17: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	43, // 18: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	43, // 19: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	43, // 20: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	43, // 21: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	2,  // 22: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	43, // 23: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	46, // 23: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
 	5,  // 24: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	43, // 25: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	46, // 25: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
 	8,  // 26: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	5,  // 27: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	44, // 28: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	40, // 29: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 28: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	43, // 29: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
 	3,  // 30: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	40, // 31: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	43, // 32: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	45, // 33: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	43, // 31: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	46, // 32: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	48, // 33: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
 	14, // 34: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
 	5,  // 35: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	40, // 36: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	43, // 37: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	43, // 36: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	46, // 37: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
 	8,  // 38: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
 	17, // 39: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	44, // 40: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	40, // 41: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	40, // 42: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	47, // 40: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	43, // 41: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	43, // 42: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
 	5,  // 43: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
 	21, // 44: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	40, // 45: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	43, // 45: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
 	8,  // 46: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	43, // 47: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	46, // 47: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
 	20, // 48: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	44, // 49: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	40, // 50: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	40, // 51: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	43, // 52: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	45, // 53: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	40, // 54: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	40, // 55: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 49: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	43, // 50: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	43, // 51: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	46, // 52: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	48, // 53: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	43, // 54: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	43, // 55: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
 	5,  // 56: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
 	3,  // 57: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
 	29, // 58: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	44, // 59: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	47, // 59: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
 	5,  // 60: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
 	5,  // 61: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	45, // 62: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	43, // 63: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	48, // 62: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	46, // 63: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
 	4,  // 64: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	10, // 65: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	12, // 66: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	15, // 67: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	28, // 68: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	31, // 69: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	33, // 70: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	35, // 71: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	37, // 72: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	18, // 73: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	22, // 74: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	24, // 75: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	26, // 76: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	11, // 77: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	13, // 78: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	16, // 79: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	30, // 80: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	32, // 81: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	34, // 82: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	36, // 83: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	38, // 84: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	19, // 85: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	23, // 86: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	25, // 87: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	27, // 88: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	77, // [77:89] is the sub-list for method output_type
-	65, // [65:77] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	49, // 65: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	41, // 66: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 67: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	10, // 68: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	12, // 69: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	15, // 70: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	28, // 71: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	31, // 72: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	33, // 73: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	35, // 74: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	37, // 75: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	39, // 76: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	18, // 77: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	22, // 78: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	24, // 79: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	26, // 80: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	11, // 81: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	13, // 82: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	16, // 83: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	30, // 84: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	32, // 85: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	34, // 86: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	36, // 87: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	38, // 88: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	40, // 89: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	19, // 90: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	23, // 91: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	25, // 92: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	27, // 93: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	81, // [81:94] is the sub-list for method output_type
+	68, // [68:81] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -3599,7 +3830,7 @@ func file_raftsched_v1_execution_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   35,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

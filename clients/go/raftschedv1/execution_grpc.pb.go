@@ -27,6 +27,7 @@ const (
 	ExecutionService_RetryExecution_FullMethodName         = "/raftsched.v1.ExecutionService/RetryExecution"
 	ExecutionService_RetryJob_FullMethodName               = "/raftsched.v1.ExecutionService/RetryJob"
 	ExecutionService_GetResult_FullMethodName              = "/raftsched.v1.ExecutionService/GetResult"
+	ExecutionService_WaitForResults_FullMethodName         = "/raftsched.v1.ExecutionService/WaitForResults"
 	ExecutionService_ListDeadLetters_FullMethodName        = "/raftsched.v1.ExecutionService/ListDeadLetters"
 	ExecutionService_ListFailureGroups_FullMethodName      = "/raftsched.v1.ExecutionService/ListFailureGroups"
 	ExecutionService_ReplayDeadLetters_FullMethodName      = "/raftsched.v1.ExecutionService/ReplayDeadLetters"
@@ -61,6 +62,10 @@ type ExecutionServiceClient interface {
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(ctx context.Context, in *GetResultRequest, opts ...grpc.CallOption) (*GetResultResponse, error)
+	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+	// loses the quorum. Nodes before 0.5.0 lack this call.
+	WaitForResults(ctx context.Context, in *WaitForResultsRequest, opts ...grpc.CallOption) (*WaitForResultsResponse, error)
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
@@ -162,6 +167,16 @@ func (c *executionServiceClient) GetResult(ctx context.Context, in *GetResultReq
 	return out, nil
 }
 
+func (c *executionServiceClient) WaitForResults(ctx context.Context, in *WaitForResultsRequest, opts ...grpc.CallOption) (*WaitForResultsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WaitForResultsResponse)
+	err := c.cc.Invoke(ctx, ExecutionService_WaitForResults_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *executionServiceClient) ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListDeadLettersResponse)
@@ -230,6 +245,10 @@ type ExecutionServiceServer interface {
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error)
+	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+	// loses the quorum. Nodes before 0.5.0 lack this call.
+	WaitForResults(context.Context, *WaitForResultsRequest) (*WaitForResultsResponse, error)
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
@@ -274,6 +293,9 @@ func (UnimplementedExecutionServiceServer) RetryJob(context.Context, *RetryJobRe
 }
 func (UnimplementedExecutionServiceServer) GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetResult not implemented")
+}
+func (UnimplementedExecutionServiceServer) WaitForResults(context.Context, *WaitForResultsRequest) (*WaitForResultsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method WaitForResults not implemented")
 }
 func (UnimplementedExecutionServiceServer) ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListDeadLetters not implemented")
@@ -452,6 +474,24 @@ func _ExecutionService_GetResult_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ExecutionService_WaitForResults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(WaitForResultsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ExecutionServiceServer).WaitForResults(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ExecutionService_WaitForResults_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ExecutionServiceServer).WaitForResults(ctx, req.(*WaitForResultsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ExecutionService_ListDeadLetters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListDeadLettersRequest)
 	if err := dec(in); err != nil {
@@ -562,6 +602,10 @@ var ExecutionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetResult",
 			Handler:    _ExecutionService_GetResult_Handler,
+		},
+		{
+			MethodName: "WaitForResults",
+			Handler:    _ExecutionService_WaitForResults_Handler,
 		},
 		{
 			MethodName: "ListDeadLetters",

@@ -38,6 +38,7 @@ from raftsched.state.commands.rewind.steps import begin_rewind
 from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of, reclaim_is_due
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
+from raftsched.state.memory.feed import Change
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
@@ -109,6 +110,8 @@ class Machine:
         self.job_metrics = JobMetrics()
         # Called on the core thread when `access` has changed.
         self.access_watchers: list[Callable[[], None]] = []
+        # Called on the core thread with each entry's index and events, or with None when a snapshot replaces the state.
+        self.change_watcher: Callable[[int, Sequence[Change] | None], None] | None = None
         self.dirty_ops = self.dirty_executions = 0
         self._load()
 
@@ -182,6 +185,8 @@ class Machine:
             stored_counts.apply_changes(context)
             raise_and_resolve(context)
             self.dirty_executions += context.feed.batched_executions()
+            if watcher := self.change_watcher:
+                watcher(index, context.feed.changes)
             context.feed.append(index, context.now_ms)
         writer = context.writer
         state = context.state
@@ -300,6 +305,8 @@ class Machine:
             self._store.abort()
             self.dirty_ops = self.dirty_executions = 0
             self._load()
+        if watcher := self.change_watcher:
+            watcher(self.applied_index, None)
 
     def close(self) -> None:
         """Closes the store; uncommitted entries are applied again from the log at the next start."""

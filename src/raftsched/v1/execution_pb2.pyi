@@ -1,3 +1,4 @@
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
@@ -585,3 +586,37 @@ class GetResultResponse(_message.Message):
     index: int
     encoding: ResultEncoding
     def __init__(self, result: _Optional[bytes] = ..., index: _Optional[int] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...
+
+class WaitForResultsRequest(_message.Message):
+    __slots__ = ("job_ids", "execution_ids", "timeout")
+    JOB_IDS_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    job_ids: _containers.RepeatedScalarFieldContainer[int]
+    execution_ids: _containers.RepeatedScalarFieldContainer[int]
+    timeout: _duration_pb2.Duration
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., execution_ids: _Optional[_Iterable[int]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class WaitForResultsResponse(_message.Message):
+    __slots__ = ("outcomes", "index")
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    outcomes: _containers.RepeatedCompositeFieldContainer[AwaitedResult]
+    index: int
+    def __init__(self, outcomes: _Optional[_Iterable[_Union[AwaitedResult, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class AwaitedResult(_message.Message):
+    __slots__ = ("job_id", "execution_id", "ended", "succeeded", "result", "encoding")
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
+    job_id: int
+    execution_id: int
+    ended: bool
+    succeeded: bool
+    result: bytes
+    encoding: ResultEncoding
+    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., ended: bool = ..., succeeded: bool = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...

@@ -75,6 +75,11 @@ class ExecutionServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.GetResultRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_execution__pb2.GetResultResponse.FromString,
                 _registered_method=True)
+        self.WaitForResults = channel.unary_unary(
+                '/raftsched.v1.ExecutionService/WaitForResults',
+                request_serializer=raftsched_dot_v1_dot_execution__pb2.WaitForResultsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_execution__pb2.WaitForResultsResponse.FromString,
+                _registered_method=True)
         self.ListDeadLetters = channel.unary_unary(
                 '/raftsched.v1.ExecutionService/ListDeadLetters',
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.ListDeadLettersRequest.SerializeToString,
@@ -163,6 +168,15 @@ class ExecutionServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def WaitForResults(self, request, context):
+        """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+        those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+        loses the quorum. Nodes before 0.5.0 lack this call.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListDeadLetters(self, request, context):
         """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
         With a filter, a page may be short; see SearchProgress.
@@ -236,6 +250,11 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
                     servicer.GetResult,
                     request_deserializer=raftsched_dot_v1_dot_execution__pb2.GetResultRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_execution__pb2.GetResultResponse.SerializeToString,
+            ),
+            'WaitForResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.WaitForResults,
+                    request_deserializer=raftsched_dot_v1_dot_execution__pb2.WaitForResultsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_execution__pb2.WaitForResultsResponse.SerializeToString,
             ),
             'ListDeadLetters': grpc.unary_unary_rpc_method_handler(
                     servicer.ListDeadLetters,
@@ -475,6 +494,33 @@ class ExecutionService(object):
             '/raftsched.v1.ExecutionService/GetResult',
             raftsched_dot_v1_dot_execution__pb2.GetResultRequest.SerializeToString,
             raftsched_dot_v1_dot_execution__pb2.GetResultResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WaitForResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ExecutionService/WaitForResults',
+            raftsched_dot_v1_dot_execution__pb2.WaitForResultsRequest.SerializeToString,
+            raftsched_dot_v1_dot_execution__pb2.WaitForResultsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -59,6 +59,11 @@ class ExecutionServiceStub:
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
     """
+    WaitForResults: _grpc.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]
+    """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+    those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+    loses the quorum. Nodes before 0.5.0 lack this call.
+    """
     ListDeadLetters: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]
     """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
     With a filter, a page may be short; see SearchProgress.
@@ -104,6 +109,11 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     GetResult: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]  # type: ignore[assignment]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
+    """
+    WaitForResults: _aio.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]  # type: ignore[assignment]
+    """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+    those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+    loses the quorum. Nodes before 0.5.0 lack this call.
     """
     ListDeadLetters: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]  # type: ignore[assignment]
     """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
@@ -195,6 +205,17 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.GetResultResponse, _abc.Awaitable[_execution_pb2.GetResultResponse]]:
         """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
         has succeeded.
+        """
+
+    @_abc_1.abstractmethod
+    def WaitForResults(
+        self,
+        request: _execution_pb2.WaitForResultsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_execution_pb2.WaitForResultsResponse, _abc.Awaitable[_execution_pb2.WaitForResultsResponse]]:
+        """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
+        those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
+        loses the quorum. Nodes before 0.5.0 lack this call.
         """
 
     @_abc_1.abstractmethod

@@ -267,7 +267,9 @@ class Guard:
 
     async def unary(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         """Authorizes and runs a unary call, and returns the part of the response that the caller may see."""
-        if self._is_open(context):
+        # During a long poll, the cluster may begin to enforce roles, or the grant may expire.
+        is_long = method == required_roles.WAIT_FOR_RESULTS
+        if self._is_open(context) and not is_long:
             return await behaviour(request, context)
         call = await self.admit(method, context, request)
         access_state, grant = self._core.machine.access, call.binding
@@ -280,7 +282,7 @@ class Guard:
         if call.mode == ACCESS_MODE_OBSERVE:
             await self._observe_response(call, request, response)
         if (
-            access_state is not self._core.machine.access
+            (is_long or access_state is not self._core.machine.access)
             and required_roles.rule_of(method).reads
             and self._has_changed(call)
         ):

@@ -39,6 +39,7 @@ _ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
 METRICS = "/metrics"
 CONNECT = "/raftsched.v1.WorkerService/Connect"
 SEND_JOBS = "/raftsched.v1.JobService/SendJobs"
+WAIT_FOR_RESULTS = "/raftsched.v1.ExecutionService/WaitForResults"
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
 # serving.
@@ -55,7 +56,8 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Execution": {
         # Workers may call this too, because handlers read the results of their upstream jobs.
         _ANYONE: "GetResult",
-        _VIEW: "GetExecution ListExecutions ListOccurrences ListSkippedOccurrences ListDeadLetters ListFailureGroups",
+        _VIEW: "GetExecution ListExecutions ListOccurrences ListSkippedOccurrences ListDeadLetters ListFailureGroups"
+        " WaitForResults",
         _STOP: "CancelExecution DiscardDeadLetters",
         _START: "RetryExecution RetryJob ReplayDeadLetters",
     },

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
-from raftsched.api.access.required_roles import SEND_JOBS, UNCHECKED_PREFIX
+from raftsched.api.access.required_roles import SEND_JOBS, UNCHECKED_PREFIX, WAIT_FOR_RESULTS
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.send_streams import SendStreams
@@ -93,7 +93,8 @@ class CallInterceptor(Interceptor):
         if method == SEND_JOBS:
             return self._wrap_sends(handler, behaviour)
         checked = not handler.request_streaming and method.startswith(PUBLIC_PREFIX)
-        counted = checked and not handler.response_streaming
+        # Long polls have a limit of their own, and their duration is no latency.
+        counted = checked and not handler.response_streaming and method != WAIT_FOR_RESULTS
 
         if inspect.isasyncgenfunction(behaviour):
             behaviour = partial(_write_all, behaviour)

@@ -12,6 +12,7 @@ from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_id, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
+from raftsched.api.executions.result_waits import ResultWaits
 from raftsched.api.jobs.messages import (
     attempt_message,
     execution_message,
@@ -55,6 +56,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self._gate = gate
         self._core = gate.core
         self._cancelling = ShieldedTasks()
+        self._waits = ResultWaits(gate)
 
     async def GetExecution(
         self, request: execution_pb2.GetExecutionRequest, context: RpcContext
@@ -120,6 +122,11 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             return execution_pb2.GetResultResponse(
                 result=result, encoding=execution_pb2.ResultEncoding.Name(encoding), index=_index(view)
             )
+
+    async def WaitForResults(
+        self, request: execution_pb2.WaitForResultsRequest, context: RpcContext
+    ) -> execution_pb2.WaitForResultsResponse:
+        return await self._waits.serve(request, context)
 
     async def ListOccurrences(
         self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext

@@ -10,6 +10,7 @@ GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
 LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup")
+WAIT = Route("POST", "/api/results:wait", "Execution.WaitForResults")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
 ROUTES = (
@@ -39,6 +40,7 @@ ROUTES = (
     Route("GET", "/api/jobs/{job_id}/skipped", "Execution.ListSkippedOccurrences"),
     Route("GET", "/api/executions/{execution_id=id}", "Execution.GetExecution"),
     Route("GET", "/api/executions/{execution_id}/result", "Execution.GetResult"),
+    WAIT,
     Route("POST", "/api/executions/{execution_id=id}:cancel", "Execution.CancelExecution"),
     Route("POST", "/api/executions/{execution_id=id}:retry", "Execution.RetryExecution"),
     Route("POST", "/api/jobs/{job_id}:retry", "Execution.RetryJob"),

@@ -16,6 +16,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.http import bodies, input_warnings
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, grpc_path
+from raftsched.api.http.connection import MAX_CONNECTIONS
 from raftsched.api.http.jobs import JobCalls
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.reading import set_path
@@ -25,14 +26,17 @@ from raftsched.api.http.path_ids import id_in_path
 from raftsched.api.http.problems import Problem
 from raftsched.api.http.requests import attributed_to, locate, request_message, wanted_etags
 from raftsched.api.http.route import Route
-from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route, refuse_other_verb
+from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, WAIT, find_route, refuse_other_verb
 from raftsched.api.http.streams import EventStreams, send_backup
+from raftsched.model.errors import TooManyRequests
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")
 
 # Converting this many bytes takes a millisecond or two. Larger documents are converted in a thread, off the event loop.
 THREAD_FROM_BYTES = 4096
+# Each long poll occupies a connection. Together with event streams, they must leave some for other requests.
+MAX_WAITS = MAX_CONNECTIONS // 4
 
 
 class Transcoder:
@@ -44,6 +48,7 @@ class Transcoder:
         self._access = access
         self._bodies = bodies.Bodies()
         self._in_flight: set[object] = set()
+        self._waits = 0
         # Parsing requests and serializing responses have one thread each. So only one large document is parsed at a
         # time, and a large request does not delay large responses.
         self._reader = ThreadPoolExecutor(1, "http-reader")
@@ -91,10 +96,20 @@ class Transcoder:
             return await send_backup(self._calls, request, message, context)
         if route is EVENTS:
             return await self._events.send(request, message, context)
-        with self._refusing_duplicates(request, body, caller_namespace):
+        with self._refusing_duplicates(request, body, caller_namespace), self._limiting_waits(route):
             response = await self._calls.call(route.method, message, context)
         recent = await jobs.recent_executions(response.job.id) if route is GET_JOB else None
         return await _convert(self._writer, response.ByteSize(), partial(_response, route, request, response, recent))
+
+    @contextmanager
+    def _limiting_waits(self, route: Route) -> Iterator[None]:
+        if route is WAIT and self._waits >= MAX_WAITS:
+            raise TooManyRequests(f"This node already serves {MAX_WAITS} waits over HTTP; put many ids into one.")
+        self._waits += route is WAIT
+        try:
+            yield
+        finally:
+            self._waits -= route is WAIT
 
     @contextmanager
     def _refusing_duplicates(self, request: web.Request, body: bytes, caller_namespace: str) -> Iterator[None]:

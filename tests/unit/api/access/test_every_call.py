@@ -37,7 +37,7 @@ LEAST_ROLES = (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
     ),
-    (r"(Get|List|Preview|Compare|Watch|Explain|Who).*", 0),
+    (r"(Get|List|Preview|Compare|Watch|Wait|Explain|Who).*", 0),
     (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
