@@ -47,6 +47,7 @@ type Client struct {
 	nodes  []*node
 	// harness, if set, responds to the calls in place of nodes.
 	harness *Harness
+	waits   longPolls
 
 	mu     sync.Mutex
 	cursor int
@@ -99,7 +100,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	// it is more informative. inDoubt means that an earlier attempt of a write may have taken effect.
 	var bestError *Error
 	inDoubt := false
-	timeout, pause := firstAttemptTimeout, firstPause
+	timeout, pause := firstAttemptTimeout+timeAtNode(request), firstPause
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
 		token, began := c.config.tokens.get(), time.Now()

@@ -108,3 +108,31 @@ func TestAReplacedChannelLastsUntilItsStreamsEnd(t *testing.T) {
 	old.WaitForStateChange(t.Context(), connectivity.Ready)
 	equal(t, old.GetState(), connectivity.Shutdown)
 }
+
+func TestWaitersShareCallsAndGetTheirOwnResults(t *testing.T) {
+	ctx, client := t.Context(), testClient(t)
+	echo := NewTask[int, int]("echo", Queue("go-waits"))
+	var jobs []JobSpec
+	for n := range 100 {
+		jobs = append(jobs, echo.Spec(n))
+	}
+	areOwn := make(chan bool)
+	for n, id := range must(client.CreateMany(ctx, jobs...)) {
+		go func() { areOwn <- must(echo.Wait(ctx, client, id)) == n }()
+	}
+	waiters, calls := 0, 0
+	for waiters < len(jobs) {
+		time.Sleep(time.Millisecond)
+		client.waits.mu.Lock()
+		waiters, calls = client.waits.waiters, client.waits.longCalls
+		client.waits.mu.Unlock()
+	}
+	equal(t, calls <= sparePolls+1, true)
+	w, ended := &Worker{Config: client.config, Queues: []string{"go-waits"}}, make(chan error)
+	echo.Handle(w, func(_ context.Context, _ *Execution, n int) (int, error) { return n, nil })
+	go func() { ended <- w.Run(ctx) }()
+	t.Cleanup(func() { equal(t, <-ended, nil) })
+	for range jobs {
+		equal(t, <-areOwn, true)
+	}
+}

@@ -186,45 +186,62 @@ func paged[T any](fetch func(token string) (items []*T, next string, err error))
 // job, it returns the result of the newest execution. The error is [ErrJobFailed] if the job cannot succeed any more.
 func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (result T, err error) {
 	began := time.Now()
-	pause := func() { sleep(ctx, min(max(time.Since(began)/5, 10*time.Millisecond), time.Second)) }
-	// Without linearizable reads, a partitioned node would return stale state forever.
-	read := &pb.ReadOptions{Linearizable: true}
 	var executionID uint64
-	for executionID == 0 {
-		request := &pb.GetJobRequest{Key: &pb.GetJobRequest_Id{Id: jobID}, Read: read}
-		response, err := pb.NewJobServiceClient(client).GetJob(ctx, request)
-		if err != nil {
-			return result, err
-		}
-		if executionID = response.Job.LastExecutionId; executionID == 0 {
-			switch response.Job.State {
-			case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED,
-				pb.JobState_JOB_STATE_NOT_NEEDED:
-				if !response.Job.AwaitsReplay {
-					return result, jobFailed("job %d is %s and has not run", jobID, response.Job.State)
-				}
-			}
-			pause()
-		}
-	}
 	for {
-		response, err := pb.NewExecutionServiceClient(client).GetExecution(ctx, &pb.GetExecutionRequest{Id: executionID, Read: read})
+		var succeeded bool
+		if executionID == 0 {
+			executionID, succeeded, err = pollJob(ctx, client, jobID)
+		} else {
+			executionID, succeeded, err = pollExecution(ctx, client, executionID)
+		}
 		if err != nil {
 			return result, err
 		}
-		switch execution := response.Execution; {
-		case execution.State == pb.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		if succeeded {
 			return resultOf[T](ctx, client, executionID)
-		case execution.ReplayedAs != 0:
-			executionID = execution.ReplayedAs
-		case execution.State == pb.ExecutionState_EXECUTION_STATE_DEAD_LETTER:
-			return result, jobFailed("job %d is a dead letter: %s", jobID, execution.Error)
-		case execution.State == pb.ExecutionState_EXECUTION_STATE_CANCELLED:
-			return result, jobFailed("execution %d of job %d was cancelled", executionID, jobID)
-		default:
-			pause()
+		}
+		key := awaited{execution: executionID}
+		if executionID == 0 {
+			key.job = jobID
+		}
+		if outcome := client.waits.wait(ctx, client, key, began); outcome.GetSucceeded() {
+			return decode[T](encoded{outcome.Result, outcome.Encoding})
+		} else if outcome != nil {
+			executionID = outcome.ExecutionId
 		}
 	}
+}
+
+// pollJob returns the job's newest execution, or 0. The read is linearizable, because a partitioned node would
+// otherwise return stale state forever.
+func pollJob(ctx context.Context, client *Client, id uint64) (executionID uint64, succeeded bool, err error) {
+	request := &pb.GetJobRequest{Key: &pb.GetJobRequest_Id{Id: id}, Read: &pb.ReadOptions{Linearizable: true}}
+	response, err := pb.NewJobServiceClient(client).GetJob(ctx, request)
+	job := response.GetJob()
+	switch job.GetState() {
+	case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED,
+		pb.JobState_JOB_STATE_NOT_NEEDED:
+		if job.LastExecutionId == 0 && !job.AwaitsReplay {
+			err = jobFailed("job %d is %s and has not run", id, job.State)
+		}
+	}
+	return job.GetLastExecutionId(), job.GetState() == pb.JobState_JOB_STATE_SUCCEEDED, err
+}
+
+// pollExecution returns the execution to wait for, which is another one after a replay.
+func pollExecution(ctx context.Context, client *Client, id uint64) (executionID uint64, succeeded bool, err error) {
+	request := &pb.GetExecutionRequest{Id: id, Read: &pb.ReadOptions{Linearizable: true}}
+	response, err := pb.NewExecutionServiceClient(client).GetExecution(ctx, request)
+	execution := response.GetExecution()
+	switch {
+	case execution.GetReplayedAs() != 0:
+		return pollExecution(ctx, client, execution.ReplayedAs)
+	case execution.GetState() == pb.ExecutionState_EXECUTION_STATE_DEAD_LETTER:
+		err = jobFailed("job %d is a dead letter: %s", execution.JobId, execution.Error)
+	case execution.GetState() == pb.ExecutionState_EXECUTION_STATE_CANCELLED:
+		err = jobFailed("execution %d of job %d was cancelled", id, execution.JobId)
+	}
+	return id, execution.GetState() == pb.ExecutionState_EXECUTION_STATE_SUCCEEDED, err
 }
 
 func resultOf[T any](ctx context.Context, client *Client, executionID uint64) (result T, err error) {

@@ -14,6 +14,7 @@ import {
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
+import { type Duration, DurationSchema, durationMs } from "@bufbuild/protobuf/wkt";
 import { type ServiceError, status } from "@grpc/grpc-js";
 import { type Config, checkedConfig, checkedMs, Dialer } from "./config.js";
 import { type Attempt, Connection, pathOf, same } from "./connection.js";
@@ -99,7 +100,7 @@ export class Channels {
     // it is more informative. `inDoubt` means that an earlier attempt of a write may have taken effect.
     let bestError: RaftschedError | undefined;
     let inDoubt = false;
-    let attemptTimeoutMs = FIRST_ATTEMPT_MS;
+    let attemptTimeoutMs = FIRST_ATTEMPT_MS + timeAtNodeMs(method, request);
     let pauseMs = FIRST_PAUSE_MS;
     for (let attempts = 1; !bestError || performance.now() < deadlineMs; attempts++) {
       signal?.throwIfAborted();
@@ -285,4 +286,10 @@ export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
 function outcomeUnknown({ code, message, requestId }: RaftschedError): RaftschedError {
   const error = new RaftschedError(code, "OUTCOME_UNKNOWN", `the request may still take effect: ${message}`);
   return Object.assign(error, { requestId });
+}
+
+/** Returns how long a node may deliberately delay its response to a request. */
+function timeAtNodeMs(method: DescMethodUnary, request: object): number {
+  if (method.name !== "WaitForResults") return 0;
+  return Math.max(durationMs(create(DurationSchema, (request as { timeout?: Duration }).timeout)), 0);
 }

@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { create, type DescMessage, type MessageInitShape, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
-import { CALL_OPTIONS, type CallOptions, Channels, pause } from "./channels.js";
+import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
 import { ChildService } from "./gen/raftsched/v1/child_pb.js";
 import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
@@ -19,6 +19,7 @@ import {
 } from "./gen/raftsched/v1/job_pb.js";
 import { type CreateWorkflowResponse, WorkflowService } from "./gen/raftsched/v1/workflow_pb.js";
 import { encodePayload, type JobOptions, jobOf } from "./job-options.js";
+import { LongPolls } from "./long-polls.js";
 import { checkOptions, checkType } from "./options.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
 import { type Decoder, decodeResult, type Encoded, encode } from "./values.js";
@@ -78,6 +79,8 @@ const LINEARIZABLE = { linearizable: true };
  * however often it is sent. A read sees at least the client's own writes. Failed calls reject with a RaftschedError.
  */
 export class Client extends Channels {
+  readonly #longPolls = new LongPolls(this);
+
   /** Registers a job. */
   async create(handler: string, options: JobOptions & ChangeOptions = {}): Promise<CreatedJob> {
     checkType("options", options, "an object");
@@ -210,29 +213,30 @@ export class Client extends Channels {
   /**
    * Waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring job, it
    * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. Only a signal,
-   * such as `AbortSignal.timeout(ms)`, limits the wait. `timeoutMs` applies to each call that polls the job.
+   * such as `AbortSignal.timeout(ms)`, limits the wait. `timeoutMs` applies to each call that reads the job.
    */
   async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: CallOptions = {}): Promise<T> {
     checkType("decode", decode, "a function");
     const beganMs = performance.now();
-    const wait = () => pause(Math.min(Math.max((performance.now() - beganMs) / 5, 10), 1_000), options.signal);
-    let id = 0n;
-    while (!id) {
-      const request = { key: { case: "id", value: jobId }, read: LINEARIZABLE } as const;
-      const job = (await this.call(JobService.method.getJob, request, options)).job as Job;
-      id = job.lastExecutionId;
-      const neverRuns = NEVER_RUNS.includes(job.state) && !job.awaitsReplay;
-      if (!id && neverRuns) throw jobFailed(jobId, `is ${JobState[job.state]} and has not run`);
-      if (!id) await wait();
-    }
-    for (;;) {
-      const response = await this.call(ExecutionService.method.getExecution, { id, read: LINEARIZABLE }, options);
-      const { state, replayedAs, error } = response.execution as Execution;
-      if (state === ExecutionState.SUCCEEDED) return this.result(id, decode, options);
-      if (replayedAs) id = replayedAs;
-      else if (state === ExecutionState.DEAD_LETTER) throw jobFailed(jobId, `is a dead letter: ${error}`);
-      else if (state === ExecutionState.CANCELLED) throw jobFailed(jobId, "was cancelled");
-      else await wait();
+    for (let id = 0n; ; ) {
+      if (id) {
+        const response = await this.call(ExecutionService.method.getExecution, { id, read: LINEARIZABLE }, options);
+        const { state, replayedAs, error } = response.execution as Execution;
+        if (state === ExecutionState.SUCCEEDED) return this.result(id, decode, options);
+        if (replayedAs) id = replayedAs;
+        else if (state === ExecutionState.DEAD_LETTER) throw jobFailed(jobId, `is a dead letter: ${error}`);
+        else if (state === ExecutionState.CANCELLED) throw jobFailed(jobId, "was cancelled");
+      } else {
+        const request = { key: { case: "id", value: jobId }, read: LINEARIZABLE } as const;
+        const job = (await this.call(JobService.method.getJob, request, options)).job as Job;
+        id = job.lastExecutionId;
+        if (job.state === JobState.SUCCEEDED) return this.result(id, decode, options);
+        const neverRuns = NEVER_RUNS.includes(job.state) && !job.awaitsReplay;
+        if (!id && neverRuns) throw jobFailed(jobId, `is ${JobState[job.state]} and has not run`);
+      }
+      const outcome = await this.#longPolls.wait(jobId, id, beganMs, options.signal);
+      if (outcome?.succeeded) return decodeResult(decode, outcome.result, outcome.encoding);
+      id ||= outcome?.executionId ?? 0n;
     }
   }
 

@@ -56,6 +56,26 @@ test("timeoutMs does not limit the whole wait for a result", async (t) => {
   });
 });
 
+test("waiters share calls, and each ends by itself", async (t) => {
+  const jobs = await client.sendMany(task("later", { ...here, delayMs: 3.6e6 }), Array(30).fill(null));
+  const call = client.call.bind(client);
+  const open = new Set();
+  const allWait = new Promise((resolve) =>
+    t.mock.method(client, "call", (method, request, options) => {
+      if (request.jobIds) open.add(request.jobIds);
+      if ([...open].flat().length === jobs.length) resolve(open.size);
+      return call(method, request, options).finally(() => open.delete(request.jobIds));
+    }),
+  );
+  const stops = jobs.map(() => new AbortController());
+  const ends = jobs.map(({ id }, at) => client.waitResult(id, String, { signal: stops[at].signal }).catch(String));
+  assert.ok((await allWait) <= 5);
+  for (const [at, { id }] of [...jobs.entries()].reverse()) {
+    await (at % 2 ? stops[at].abort() : client.cancel(id));
+    assert.match(await ends[at], at % 2 ? /AbortError/ : new RegExp(`job ${id} is CANCELLED`));
+  }
+});
+
 test("a refused job does not hide the others", async () => {
   const error = await client
     .createMany(["a", "no handler"].map((handler) => ({ ...here, handler })))

@@ -1,16 +1,21 @@
-"""`Client.wait_result`, which polls a job until it has a result."""
+"""`Client.wait_result`, which reads a job, and then waits for its result with long polls.
+
+Only a success comes with the long poll. After any other end, and on nodes before 0.5.0, plain reads decide.
+"""
 
 import math
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any, Protocol
 
+from raftsched.client.calls.long_polls import Key, LongPolls, current_scope
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, NoResult, WaitTimeout
+from raftsched.client.errors import DeadlineExceeded, InvalidField, JobFailed, JobNotFound, Unavailable, WaitTimeout
 from raftsched.client.messages.fields import as_span
-from raftsched.client.messages.results import decoder_of
+from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
+from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest, WaitForResultsResponse
 
 # The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.
 _PAUSE_FRACTION = 0.2
@@ -23,15 +28,18 @@ _ENDED = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED, JobS
 
 
 class _Reads(Protocol):
-    """The methods of Client's other mixins that `wait_result` uses."""
+    """The methods of Client that `wait_result` uses."""
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
     async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
+    async def _await_outcome(self, key: Key, began_s: float, deadline_s: float) -> AwaitedResult | None: ...
 
 
 class WaitCalls(ClientPart):
     """The `wait_result` and `wait_value` methods of Client."""
+
+    _long_polls: LongPolls | None = None
 
     async def wait_result(
         self: _Reads,
@@ -60,6 +68,30 @@ class WaitCalls(ClientPart):
         """Waits like `wait_result`, and decodes the result like `get_value`."""
         return decoder_of(kind)(await wait_encoded_result(self, job, timeout))
 
+    async def _await_outcome(self, key: Key, began_s: float, deadline_s: float) -> AwaitedResult | None:
+        """Waits for the node's report, or else until the next poll is due."""
+        # If two threads race here, the loser's waiter merely shares no calls.
+        if (polls := self._long_polls) is None or polls.scope != current_scope():
+            polls = self._long_polls = LongPolls()
+        if polls.is_usable:
+            return await polls.wait(self._long_poll, key, deadline_s)
+        now_s = blocking.now_s()
+        await blocking.sleep(min(pause_after_s(now_s - began_s), deadline_s - now_s))
+        return None
+
+    async def _long_poll(self, request: WaitForResultsRequest) -> WaitForResultsResponse:
+        """Makes one attempt. `NodePool.call` would occupy a slot, and mistake the wait for a slow response."""
+        pool = self._pool
+        pool.enter_loop()
+        node, timeout_s = pool._pick(), request.timeout.ToMilliseconds() / 1000 + pool._first_attempt_s(math.inf)
+        try:
+            response = await pool._attempt(node, lambda stubs: stubs.executions.WaitForResults, request, timeout_s)
+        except (DeadlineExceeded, Unavailable) as error:
+            node.failed(timed_out=isinstance(error, DeadlineExceeded))
+            raise
+        self._index = max(self._index, response.index)
+        return response
+
 
 async def wait_encoded_result(
     client: _Reads,
@@ -74,11 +106,14 @@ async def wait_encoded_result(
     began_s = blocking.now_s()
     try:
         async with blocking.timeout(timeout_s + LAST_POLL_S):
-            while (result := await watch.poll()) is None:
-                waited_s = blocking.now_s() - began_s
-                if waited_s >= timeout_s:
+            result = await watch.poll(is_brief=timeout_s > 0)
+            is_last = timeout_s <= 0
+            while result is None:
+                if is_last:
                     raise TimeoutError
-                await blocking.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
+                outcome = await client._await_outcome(watch.key, began_s, began_s + timeout_s)
+                is_last = blocking.now_s() >= began_s + timeout_s
+                result = await watch.follow(outcome)
     except TimeoutError:
         raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
     return result
@@ -119,8 +154,24 @@ class _Watch:
         else:
             self._execution_id = job.execution_id
 
-    async def poll(self) -> bytes | None:
-        """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed."""
+    @property
+    def key(self) -> Key:
+        """What to wait for. The first poll has resolved a name to its id."""
+        return (0, self._execution_id) if self._execution_id else (int(self._job_id), 0)
+
+    async def follow(self, outcome: AwaitedResult | None) -> bytes | None:
+        """Like `poll`, but first uses what a long poll has reported."""
+        if outcome is not None:
+            if outcome.succeeded:
+                return with_encoding(outcome.result, outcome.encoding)
+            self._execution_id = outcome.execution_id or None
+        return await self.poll()
+
+    async def poll(self, *, is_brief: bool = False) -> bytes | None:
+        """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed.
+
+        With `is_brief`, an execution that is known to be unfinished is not read, so `seen` lacks its details.
+        """
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
             if self._name and self._name != self._job_id and job.last_execution_id is None and never_runs(job):
@@ -136,10 +187,8 @@ class _Watch:
             if job.state is JobState.SUCCEEDED:
                 return await self._client._encoded_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
-            # The result is requested before the execution's state. A short handler has often finished by now, and the
-            # call to `get_execution` is then saved.
-            with suppress(NoResult):
-                return await self._client._encoded_result(self._execution_id, linearizable=True)
+            if is_brief and job.state is JobState.ACTIVE:
+                return None
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
         if execution.wait_reason:
