@@ -1,1 +1,1 @@
-"""Measures a fleet of many small workers whose handlers take time. See `python -m bench.fleet --help`."""
+"""Measures a fleet of many small workers, and of senders of single jobs. See `python -m bench.fleet --help`."""

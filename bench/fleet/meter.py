@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from bench.fleet.point import Point
+from bench.fleet.threads import cores_by_group, read_threads
 from bench.support.measure import read_process
 from bench.support.memory import PeakWatch
 from tests.cluster.processes import Process
@@ -40,18 +41,19 @@ class Meter:
         self._servers = servers
         self._memory = PeakWatch(servers)
         self.runs_path = directory / "runs.bytes"
-        self._runs = np.memmap(self.runs_path, np.uint8, "w+", shape=max(point.backlog, point.registered, 1))
-        # The caller adds the workers' processes as it starts them.
+        self.runs = np.memmap(self.runs_path, np.uint8, "w+", shape=point.most_jobs)
+        # The caller adds processes as it starts them. `senders` has those that run no workers.
         self.workers: list[Process] = []
+        self.senders: list[Process] = []
         # The monotonic time of each sample, and the number of jobs that had run by then.
         self.curve: list[tuple[float, int]] = []
 
     def sample(self) -> int:
         """Returns the number of jobs that have run."""
-        for process in self.workers:
+        for process in self.workers + self.senders:
             process.require_alive()
         self._memory.sample()
-        self.curve.append((time.monotonic(), int(np.count_nonzero(self._runs))))
+        self.curve.append((time.monotonic(), int(np.count_nonzero(self.runs))))
         return self.curve[-1][1]
 
     def follow(self, seconds: float, is_over: Callable[[int], bool] = lambda _: False) -> None:
@@ -60,18 +62,34 @@ class Meter:
         while not is_over(self.sample()) and (left_s := end_s - time.monotonic()) > 0:
             time.sleep(min(left_s, _SAMPLE_EVERY_S))
 
-    def measure(self, seconds: float, is_over: Callable[[int], bool] = lambda _: False) -> dict[str, Any]:
-        """Like `follow`, and returns the rate and the CPU use during that time."""
-        point, before = self._point, self._cpu_s()
-        began_s, ran_before = time.monotonic(), self.sample()
+    def measure(
+        self, seconds: float, is_over: Callable[[int], bool] = lambda _: False, count: Callable[[], int] | None = None
+    ) -> dict[str, Any]:
+        """Like `follow`, and returns the rate and the costs during that time.
+
+        `count` returns the number of jobs so far, if that is not the number that have run.
+        """
+        point, count, servers = self._point, count or self.sample, self._servers()
+        written = {name: read_process(pid).written_bytes for name, pid in servers.items()}
+        threads, before = {name: read_threads(pid) for name, pid in servers.items()}, self._cpu_s()
+        began_s, ran_before = time.monotonic(), count()
         self.follow(seconds, is_over)
-        took_s, ran = time.monotonic() - began_s, self.sample() - ran_before
-        used_s = {name: cpu_s - before[name] for name, cpu_s in self._cpu_s().items()}
+        took_s, ran = time.monotonic() - began_s, count() - ran_before
+        used_s, servers = {name: cpu_s - before[name] for name, cpu_s in self._cpu_s().items()}, self._servers()
+        slots = point.workers * point.slots
         return {
             "per_s": round(ran / took_s),
-            "slots_busy": round(ran / took_s * point.handler_ms / 1_000 / (point.workers * point.slots), 3),
+            "slots_busy": round(ran / took_s * point.handler_ms / 1_000 / slots, 3) if slots else None,
             "cores": {name: round(cpu_s / took_s, 3) for name, cpu_s in used_s.items()},
+            "thread_cores": {
+                name: cores_by_group(threads[name], read_threads(pid), used_s[name], took_s)
+                for name, pid in servers.items()
+                if threads[name]
+            },
             "cpu_us_per_execution": {name: round(cpu_s / ran * 1e6) for name, cpu_s in used_s.items() if ran},
+            "written_bytes_per_execution": {
+                name: (read_process(pid).written_bytes - written[name]) // ran for name, pid in servers.items() if ran
+            },
         }
 
     def measure_steady(self) -> dict[str, Any]:
@@ -90,11 +108,12 @@ class Meter:
         each_second = np.diff(np.interp(np.arange(times[0], times[-1]), times, counts))
         return {
             "ran": ran,
-            "ran_twice": int(np.count_nonzero(self._runs > 1)),
+            "ran_twice": int(np.count_nonzero(self.runs > 1)),
             "node_mib": max(self._memory.peaks_mib().values()),
             "each_second": [round(count) for count in each_second.tolist()],
         }
 
     def _cpu_s(self) -> dict[str, float]:
         servers = {name: read_process(pid).cpu_s for name, pid in self._servers().items()}
-        return {**servers, "workers": sum(read_process(process.pid).cpu_s for process in self.workers)}
+        load = {name: group for name, group in (("workers", self.workers), ("senders", self.senders)) if group}
+        return servers | {name: sum(read_process(one.pid).cpu_s for one in group) for name, group in load.items()}

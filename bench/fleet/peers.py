@@ -1,4 +1,4 @@
-"""Runs the fleet's backlog on asynq and on NATS JetStream."""
+"""Runs the fleet's backlog and its senders on asynq, NATS JetStream and Celery."""
 
 import shutil
 from collections.abc import Iterator
@@ -7,16 +7,26 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.compare.packages import go_module, run_tool
+from bench.compare.packages import go_module, python_packages, run_tool
+from bench.compare.peers import Celery
 from bench.compare.servers import Nats, Redis
 from bench.fleet.meter import Meter
-from bench.fleet.point import GO_ENVIRONMENT, Point, go_program
+from bench.fleet.point import GO_ENVIRONMENT, PROGRAMS, Point, go_program
+from bench.fleet.sends import Sends
 from bench.midnight.stores import cached
 from bench.support.fill import flush_and_reload
 from tests.cluster.processes import Process
 from tests.waiting import until
 
-TITLES = {"asynq": "asynq", "nats": "NATS JetStream"}
+TITLES = {"asynq": "asynq", "nats": "NATS JetStream", "celery": "Celery"}
+# The systems that can run each scenario.
+PEERS = {
+    "backlog": ("asynq", "nats"),
+    "send": ("asynq", "nats"),
+    "send-three-nodes": ("nats",),
+    "send-light": ("asynq", "nats"),
+    "send-alone": ("asynq", "nats", "celery"),
+}
 _CLIENTS = ("github.com/hibiken/asynq@v0.26.0", "github.com/nats-io/nats.go@v1.56.0")
 
 
@@ -31,9 +41,11 @@ class Peer:
     def title(self) -> str:
         return TITLES[self.name]
 
-    def prepare(self, point: Point) -> Path:
-        """Builds the workers, and returns a data directory with the backlog."""
-        program = _program()
+    def prepare(self, point: Point) -> Path | None:
+        """Builds the load's program, and returns a data directory with the backlog, if the point has one."""
+        program = self._program()
+        if not point.backlog:
+            return None
 
         def fill(data: Path) -> None:
             with self._serving(data, point.nodes, is_filling=True) as (addresses, _):
@@ -42,31 +54,42 @@ class Peer:
         return cached(self.stores / f"{self.name}_{point.nodes}_{point.backlog}", fill)
 
     def run(self, point: Point, directory: Path) -> dict[str, Any]:
-        data = shutil.copytree(self.prepare(point), directory / "data")
-        for file in filter(Path.is_file, data.rglob("*")):
-            flush_and_reload(file)
+        data, program = directory / "data", self._program()
+        if store := self.prepare(point):
+            for file in filter(Path.is_file, shutil.copytree(store, data).rglob("*")):
+                flush_and_reload(file)
         with self._serving(data, point.nodes) as (addresses, pids), ExitStack() as stack:
             meter = Meter(point, directory, lambda: {f"node-{number}": pid for number, pid in enumerate(pids, 1)})
-            options = [f"--workers={point.workers}", *point.worker_options(meter.runs_path), self.name, *addresses]
-            workers = Process("workers", [_program(), *options], directory / "workers.log", GO_ENVIRONMENT)
-            stack.callback(workers.kill)
-            workers.start()
-            meter.workers.append(workers)
+            sends = Sends(point, meter)
+            if self.name == "celery":
+                options = [PROGRAMS / "celery_sender.py", *addresses, sends.path, point.warm_up_s + point.measure_s]
+            else:
+                options = [f"--workers={point.workers}", *point.worker_options(meter.runs_path), *sends.options]
+                options += [self.name, *addresses]
+                if not store:
+                    run_tool([program, "--fill=0", self.name, *addresses])
+            load = Process("load", [program, *map(str, options)], directory / "load.log", GO_ENVIRONMENT)
+            stack.callback(load.kill)
+            load.start()
+            (meter.workers if point.workers else meter.senders).append(load)
+            if point.senders:
+                return sends.measure() | meter.totals()
             until(meter.sample, "the first job has run")
             meter.curve.clear()
             return meter.measure_steady() | meter.totals()
 
+    def _program(self) -> str:
+        if self.name == "celery":
+            return str(python_packages(Celery.name, Celery.packages) / "python")
+        return go_program("peers", go_module("fleet-peers", _CLIENTS))
+
     @contextmanager
     def _serving(self, data: Path, nodes: int, *, is_filling: bool = False) -> Iterator[tuple[list[str], list[int]]]:
         """Runs the servers, and yields their addresses and process ids."""
-        if self.name == "asynq":
+        if self.name != "nats":
             # Redis would otherwise compact the log that it has just replayed, during the measurement.
             with closing(Redis(data, "--auto-aof-rewrite-percentage", "0")) as redis:
                 yield [f"127.0.0.1:{redis.port}"], [redis.pid]
         else:
             with closing(Nats(data, nodes, flushes=not is_filling)) as nats:
                 yield nats.addresses, nats.pids
-
-
-def _program() -> str:
-    return go_program("peers", go_module("fleet-peers", _CLIENTS))

@@ -18,7 +18,8 @@ _LOAD_FIELDS = ("scenario", "language", "protected", "slots", "handler_ms")
 def _key(entry: dict[str, Any]) -> tuple[Any, ...]:
     # Only a midnight's result depends on the number of jobs.
     sizes = ("backlog", "registered") if entry["scenario"] == "midnight" else ()
-    return tuple(entry[field] for field in (*_LOAD_FIELDS, "system", "nodes", "workers", *sizes))
+    sends = ("senders", "rate", "keys", "open_loop", "send_timeout_s") if entry.get("senders") else ()
+    return tuple(entry[field] for field in (*_LOAD_FIELDS, "system", "nodes", "workers", *sizes, *sends))
 
 
 def merge(path: Path, system: str, point: Point, runs: list[dict[str, Any]]) -> None:

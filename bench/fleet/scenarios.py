@@ -1,8 +1,9 @@
-"""Runs the fleet's scenarios on raftsched, with the nodes and the workers of any release."""
+"""Runs the fleet's scenarios on raftsched, with the nodes, workers and senders of any release."""
 
 import re
 import sys
 import time
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
@@ -11,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from bench.fleet.meter import Meter, NoFigure, seconds_to_rate
-from bench.fleet.point import GO_ENVIRONMENT, Point, go_program
+from bench.fleet.point import GO_ENVIRONMENT, POINTS, Point, go_program
+from bench.fleet.sends import Sends
 from bench.midnight.drain import client_of, preload
 from bench.midnight.load import HANDLERS, QUEUES, Load
 from bench.midnight.stores import DUE_MS, cached, filled_store_of
@@ -51,18 +53,25 @@ class Raftsched:
     nodes: Checkout
     workers: Checkout
     stores: Path
+    # The release of the senders, if it is not that of the workers.
+    senders: Checkout | None = None
 
     @property
     def title(self) -> str:
         if self.workers != self.nodes:
             return f"raftsched with workers of {self.workers.version}"
+        if self.senders:
+            return f"raftsched with senders of {self.senders.version}"
         return "raftsched" if self.nodes == Checkout() else f"raftsched {self.nodes.version}"
 
-    def prepare(self, point: Point) -> Path:
-        """Builds the workers, and returns a store with the jobs."""
+    def prepare(self, point: Point) -> Path | None:
+        """Builds the load's programs, and returns a store with the jobs, unless senders create them."""
         python = self.nodes.python
         if point.language == "go":
             self.workers.go_workers()
+        if point.senders:
+            (self.senders or self.workers).go_workers()
+            return None
         if point.scenario == "midnight":
             return filled_store_of(python, Load(point.backlog, max(point.backlog, point.registered)), self.stores)
         return cached(
@@ -91,7 +100,10 @@ class Run:
             protected=point.protected,
             machines=dict.fromkeys(range(1, point.nodes + 1), machine),
         )
+        for node in self._cluster.nodes.values():
+            node.command[node.command.index("-m") + 1] = "bench.fleet.node"
         self._meter = Meter(point, directory, lambda: node_pids(self._cluster))
+        self._sends = Sends(point, self._meter)
         # The sessions that were open when the load began.
         self._first_sessions: set[int] = set()
 
@@ -132,6 +144,20 @@ class Run:
         drain_s, unfinished = round(time.time() - due_s, 1), self._unfinished()
         return {**figures, "drain_s": None if unfinished else drain_s, "unfinished": unfinished}
 
+    def send(self) -> dict[str, Any]:
+        point, system = self._point, self._system
+        options = [*self._sends.options, f"--keys={point.keys}"]
+        self._cluster.start()
+        # In a shared process, the senders of an overload would starve the workers.
+        if point.workers and not system.senders and point.scenario != "overload":
+            self._connect_workers(*options)
+        else:
+            if point.workers:
+                self._connect_workers(f"--sends={self._sends.path}")
+            command = [(system.senders or system.workers).go_workers(), *options]
+            self._meter.senders.append(self._start_program("senders", command, GO_ENVIRONMENT))
+        return self._sends.measure()
+
     def totals(self) -> dict[str, Any]:
         totals, status = self._meter.totals(), self._status()
         logs = "".join(process.log_path.read_text() for process in self._meter.workers)
@@ -148,32 +174,36 @@ class Run:
         copy_store_to_nodes(self._store, {number: self._cluster.data_dir(number) for number in self._cluster.nodes})
         self._cluster.start()
 
-    def _start_workers(self, apart_ms: int) -> None:
-        cluster, point, release = self._cluster, self._point, self._system.workers
-        environment = {"RAFTSCHED_NODES": " ".join(cluster.addresses.values())}
+    def _start_program(self, name: str, command: list[str], environment: Mapping[str, str]) -> Process:
+        cluster = self._cluster
+        environment = {**environment, "RAFTSCHED_NODES": " ".join(cluster.addresses.values())}
         if cluster.protection:
             environment |= cluster.protection.environment(cluster.protection.worker_token)
-        options = [*point.worker_options(self._meter.runs_path), f"--handlers={HANDLERS}", *QUEUES]
-        if point.language == "go":
-            commands = [[release.go_workers(), f"--workers={point.workers}", f"--apart={apart_ms}ms", *options]]
-            environment |= GO_ENVIRONMENT
-        else:
-            commands = [[release.python, "-m", "bench.fleet.worker", *options]] * point.workers
-            environment |= self._environment
-        for number, command in enumerate(commands):
-            name = f"workers-{number}"
-            cluster.workers[name] = Process(name, command, cluster.directory / "logs" / f"{name}.log", environment)
-            cluster.workers[name].start()
-            self._meter.workers.append(cluster.workers[name])
+            environment["FLEET_SENDER_TOKEN"] = cluster.protection.client_token
+        command = [*command, *self._point.worker_options(self._meter.runs_path), f"--handlers={HANDLERS}", *QUEUES]
+        cluster.workers[name] = Process(name, command, cluster.directory / "logs" / f"{name}.log", environment)
+        cluster.workers[name].start()
+        return cluster.workers[name]
 
-    def _connect_workers(self) -> None:
+    def _start_workers(self, *go_options: str, apart_ms: int) -> None:
+        point, release = self._point, self._system.workers
+        if point.language == "go":
+            commands = [[release.go_workers(), f"--workers={point.workers}", f"--apart={apart_ms}ms", *go_options]]
+            environment = GO_ENVIRONMENT
+        else:
+            commands = [[release.python, "-m", "bench.fleet.worker"]] * point.workers
+            environment = self._environment
+        for number, command in enumerate(commands):
+            self._meter.workers.append(self._start_program(f"workers-{number}", command, environment))
+
+    def _connect_workers(self, *go_options: str) -> None:
         def all_sessions() -> set[int]:
             for process in self._cluster.processes:
                 process.require_alive()
             sessions = {worker.session for worker in status.workers} if (status := self._status()) else set()
             return sessions if len(sessions) >= self._point.workers else set()
 
-        self._start_workers(apart_ms=4)
+        self._start_workers(*go_options, apart_ms=4)
         self._first_sessions = until(all_sessions, "every worker has a session", every_s=0.2)
 
     def _resume_queues(self) -> None:
@@ -201,4 +231,5 @@ SCENARIOS = {
     "start": Run.start,
     "failover": Run.failover,
     "midnight": Run.midnight,
+    **{name: Run.send for name, point in POINTS.items() if point.senders},
 }

@@ -14,12 +14,26 @@ from tests.conformance.builds import FAST_BUILD_ENVIRONMENT
 from tests.programs import require_program
 
 
-def test_a_small_fleet_finishes_its_backlog_after_a_failover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Raftsched:
     require_program("go")
-    for name, value in {**FAST_BUILD_ENVIRONMENT, CACHE_VARIABLE: str(tmp_path)}.items():
+    # The tests of one process share the built program, so it must outlive a test's directory.
+    for name, value in {**FAST_BUILD_ENVIRONMENT, CACHE_VARIABLE: str(tmp_path.parent)}.items():
         monkeypatch.setenv(name, value)
+    return Raftsched(Checkout(), Checkout(), tmp_path / "stores")
+
+
+def test_every_accepted_send_runs_once(system: Raftsched, tmp_path: Path) -> None:
+    point = Point("send", workers=2, handler_ms=1, backlog=0, senders=3, rate=100, warm_up_s=0, measure_s=1)
+    figures = system.run(point, tmp_path / "run")
+    assert figures["accepted"] == figures["ran"] > 0
+    assert [figures[name] for name in ("failed", "ran_twice", "unfinished")] == [0, 0, 0]
+    assert list(figures["thread_cores"]) == ["node-1"]
+
+
+def test_a_small_fleet_finishes_its_backlog_after_a_failover(system: Raftsched, tmp_path: Path) -> None:
     point = Point("failover", nodes=3, workers=2, slots=4, handler_ms=20, backlog=600, warm_up_s=0, measure_s=0)
-    figures = Raftsched(Checkout(), Checkout(), tmp_path / "stores").run(point, tmp_path / "run")
+    figures = system.run(point, tmp_path / "run")
     assert [figures[name] for name in ("ran", "ran_twice", "unfinished", "sessions")] == [600, 0, 0, 2]
 
 

@@ -18,17 +18,13 @@ var (
 	runsPath  = flag.String("runs", "", "file with one byte for each job, which counts its runs")
 
 	runsLock sync.Mutex
-	runs     = sync.OnceValue(func() []byte {
-		file := must(os.OpenFile(*runsPath, os.O_RDWR, 0))
-		defer file.Close()
-		size := int(must(file.Stat()).Size())
-		return must(syscall.Mmap(int(file.Fd()), 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED))
-	})
+	runs     = sync.OnceValue(func() []byte { return mapFile(*runsPath) })
 )
 
 type order struct {
-	Customer int  `json:"customer"`
-	Fails    bool `json:"fails,omitempty"`
+	Customer int   `json:"customer"`
+	SentUs   int64 `json:"sent_us,omitempty"`
+	Fails    bool  `json:"fails,omitempty"`
 }
 
 func check(err error) {
@@ -42,7 +38,17 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func work() { time.Sleep(time.Duration(rand.ExpFloat64() * *handlerMs * float64(time.Millisecond))) }
+func mapFile(path string) []byte {
+	file := must(os.OpenFile(path, os.O_RDWR, 0))
+	defer file.Close()
+	size := int(must(file.Stat()).Size())
+	return must(syscall.Mmap(int(file.Fd()), 0, size, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_SHARED))
+}
+
+func work(in order) {
+	recordStart(in)
+	time.Sleep(time.Duration(rand.ExpFloat64() * *handlerMs * float64(time.Millisecond)))
+}
 
 func countRun(in order) {
 	runsLock.Lock()

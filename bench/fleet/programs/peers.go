@@ -1,4 +1,4 @@
-// Fills the queue of asynq or NATS JetStream, or runs many of its workers in one process.
+// Fills the queue of asynq or NATS JetStream, or runs many of its workers and senders in one process.
 // The arguments are "asynq" or "nats", and the address of each server.
 package main
 
@@ -15,13 +15,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-const senders = 200
+const fillers = 200
 
 var ctx = context.Background()
 
 type system interface {
-	// sender creates the queue, and returns a function that adds one job and is safe for concurrent use.
-	sender() func(payload []byte)
+	createQueue()
+	// sender connects, and returns a function that adds one job and is meant for this many concurrent callers.
+	sender(callers int) sendFunc
 	// worker connects, and returns the function that starts its work.
 	worker() func()
 }
@@ -29,7 +30,7 @@ type system interface {
 func handle(payload []byte) {
 	var in order
 	check(json.Unmarshal(payload, &in))
-	work()
+	work(in)
 	countRun(in)
 }
 
@@ -39,9 +40,15 @@ func (s asynqSystem) redis(connections int) asynq.RedisClientOpt {
 	return asynq.RedisClientOpt{Addr: s.address, PoolSize: connections, ReadTimeout: time.Minute}
 }
 
-func (s asynqSystem) sender() func([]byte) {
-	client := asynq.NewClient(s.redis(senders))
-	return func(payload []byte) { must(client.Enqueue(asynq.NewTask("h", payload), asynq.Retention(time.Hour))) }
+// asynq creates a queue with its first task.
+func (asynqSystem) createQueue() {}
+
+func (s asynqSystem) sender(callers int) sendFunc {
+	client := asynq.NewClient(s.redis(callers))
+	return func(ctx context.Context, in order) error {
+		_, err := client.EnqueueContext(ctx, asynq.NewTask("h", must(json.Marshal(in))), asynq.Retention(time.Hour))
+		return err
+	}
 }
 
 func (s asynqSystem) worker() func() {
@@ -73,13 +80,20 @@ func (s natsSystem) connect() jetstream.JetStream {
 	return must(jetstream.New(connection, jetstream.WithDefaultTimeout(time.Minute)))
 }
 
-func (s natsSystem) sender() func([]byte) {
+func (s natsSystem) createQueue() {
 	client := s.connect()
 	stream := retried(func(ctx context.Context) (jetstream.Stream, error) {
 		return client.CreateStream(ctx, jetstream.StreamConfig{Name: "jobs", Replicas: len(s.addresses)})
 	})
 	must(stream.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "work", MaxAckPending: -1}))
-	return func(payload []byte) { must(client.Publish(ctx, "jobs", payload)) }
+}
+
+func (s natsSystem) sender(int) sendFunc {
+	client := s.connect()
+	return func(ctx context.Context, in order) error {
+		_, err := client.Publish(ctx, "jobs", must(json.Marshal(in)))
+		return err
+	}
 }
 
 func (s natsSystem) worker() func() {
@@ -105,12 +119,12 @@ func (s natsSystem) worker() func() {
 	return func() { must(consumer.Consume(run, jetstream.PullMaxMessages(*slots*2))) }
 }
 
-func fill(send func([]byte), jobs int) {
+func fill(send sendFunc, jobs int) {
 	var group sync.WaitGroup
-	for first := range senders {
+	for first := range fillers {
 		group.Go(func() {
-			for number := first; number < jobs; number += senders {
-				send(must(json.Marshal(order{Customer: number})))
+			for number := first; number < jobs; number += fillers {
+				check(send(ctx, order{Customer: number}))
 			}
 		})
 	}
@@ -118,11 +132,12 @@ func fill(send func([]byte), jobs int) {
 }
 
 func main() {
-	jobs := flag.Int("fill", 0, "add this many jobs, and exit")
+	jobs := flag.Int("fill", -1, "create the queue with this many jobs, and exit")
 	flag.Parse()
 	peer := map[string]system{"asynq": asynqSystem{flag.Arg(1)}, "nats": natsSystem{flag.Args()[1:]}}[flag.Arg(0)]
-	if *jobs > 0 {
-		fill(peer.sender(), *jobs)
+	if *jobs >= 0 {
+		peer.createQueue()
+		fill(peer.sender(fillers), *jobs)
 		return
 	}
 	var starts []func()
@@ -132,5 +147,6 @@ func main() {
 	for _, start := range starts {
 		go start()
 	}
+	runSenders(func() sendFunc { return peer.sender(4) })
 	select {}
 }
