@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
-from raftsched.client.calls.create_together import Creation, ScopedKey, create_together, scoped_key
+from raftsched.client.calls.coalescing import Pending
+from raftsched.client.calls.create_together import ScopedKey, create_together, scoped_key
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attach_rules
@@ -31,7 +32,8 @@ def unregistered_job(job: bytes) -> Job:
 
 def stored_message(job: bytes) -> job_pb2.Job:
     """Parses the result of `job_bytes`, and tolerates bytes that are not a job."""
-    return _creation("", job).request.job
+    message: job_pb2.Job = _creation("", job).request.job
+    return message
 
 
 def stored_key(job: bytes) -> ScopedKey | None:
@@ -46,13 +48,13 @@ def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> li
         client._run(create_together(client._client, [one for one in creations if not one.is_final]))
     except RaftschedError as error:
         outage = error
-    return [None if one.job_id is not None else one.error or outage for one in creations]
+    return [None if one.response is not None else one.error or outage for one in creations]
 
 
-def _creation(request_id: str, job: bytes) -> Creation:
-    creation = Creation(job_pb2.CreateJobRequest(request_id=request_id))
+def _creation(request_id: str, job: bytes) -> Pending:
     try:
-        creation.request.job.CopyFrom(job_pb2.Job.FromString(job))
+        return Pending(job_pb2.CreateJobRequest(request_id=request_id, job=job_pb2.Job.FromString(job)))
     except DecodeError:
+        creation = Pending(job_pb2.CreateJobRequest(request_id=request_id))
         creation.fail(InvalidField("these bytes are not a job", field="job"))
-    return creation
+        return creation

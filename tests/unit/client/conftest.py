@@ -8,6 +8,7 @@ import pytest
 from raftsched.cli.local.cluster import LocalCluster
 from raftsched.cli.local.processes import free_ports
 from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams, waits
+from tests.unit.client.scripted_jobs import JobsNode
 from tests.waiting import DEADLINE_S
 
 
@@ -26,6 +27,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
         yield cluster.addresses[1]
+
+
+@pytest.fixture
+def _send_streams(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gives the test's fake nodes SendJobs."""
+    monkeypatch.setattr(JobsNode, "has_streams", True)
 
 
 class WorkerClock:

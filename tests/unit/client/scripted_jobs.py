@@ -29,12 +29,17 @@ class JobsNode(
 ):
     """A fake node. Each call first consumes one step of `script`, if any is left, and then responds normally."""
 
+    # Whether it has SendJobs, as nodes do from 0.5.0 on. `requests` shows each message as the equivalent unary request.
+    has_streams = False
+
     def __init__(self, address: str = "127.0.0.1:0") -> None:
         self.requests: list[Any] = []
+        # The headers and the messages of each SendJobs stream.
+        self.send_streams: list[tuple[dict[str, str], list[job_pb2.SendJobsRequest]]] = []
         # Each step is awaited with the call's context, and may delay or abort the call.
         self.script: deque[Callable[[grpc.aio.ServicerContext[Any, Any]], Any]] = deque()
         self.jobs: dict[int, job_pb2.Job] = {}
-        # Errors for individual creates within a bulk call, by job name. Each is used once.
+        # Errors for individual creates, by job name. Each is used once.
         self.refusals: dict[str, job_pb2.CreateError] = {}
         self.index = 0
         self.node = 1
@@ -61,18 +66,32 @@ class JobsNode(
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: Any) -> job_pb2.CreateJobResponse:
         await self._begin(request, context)
+        if error := self.refusals.pop(request.job.name, None):
+            await context.abort_with_status(
+                rpc_status.to_status(status_pb2.Status.FromString(error.SerializeToString()))
+            )
         return self._created(request)
 
     async def BulkCreateJobs(self, request: Any, context: Any) -> job_pb2.BulkCreateJobsResponse:
         await self._begin(request, context)
-        return job_pb2.BulkCreateJobsResponse(
-            outcomes=[
-                job_pb2.CreateOutcome(error=self.refusals.pop(one.job.name))
-                if one.job.name in self.refusals
-                else job_pb2.CreateOutcome(created=self._created(one))
-                for one in request.requests
-            ]
-        )
+        return job_pb2.BulkCreateJobsResponse(outcomes=map(self._outcome, request.requests))
+
+    async def SendJobs(self, messages: Any, context: Any) -> None:
+        if not self.has_streams:
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+        received: list[job_pb2.SendJobsRequest] = []
+        self.send_streams.append((dict(context.invocation_metadata()), received))
+        await context.send_initial_metadata(())
+        async for message in messages:
+            received.append(message)
+            creates = [send.request for send in message.sends]
+            await self._begin(job_pb2.BulkCreateJobsRequest(requests=creates) if creates[1:] else creates[0], context)
+            await context.write(job_pb2.SendJobsResponse(outcomes=map(self._outcome, creates)))
+
+    def _outcome(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateOutcome:
+        if request.job.name in self.refusals:
+            return job_pb2.CreateOutcome(error=self.refusals.pop(request.job.name))
+        return job_pb2.CreateOutcome(created=self._created(request))
 
     def _created(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
         self.index += 1

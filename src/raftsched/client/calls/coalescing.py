@@ -2,6 +2,8 @@
 
 A *dedup key* lets a handler perform a side effect only once; see `Context.dedup`. A gRPC call costs more than the work
 of one such request. Callers notice nothing: each gets its own response or error.
+
+Every single create takes this path. Its bulk call is one message on a stream (transport/send_streams.py).
 """
 
 import asyncio
@@ -9,19 +11,28 @@ import contextvars
 import copy
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
 from google.rpc import code_pb2
 
-from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
+from raftsched.client import tracing
+from raftsched.client.errors import ClientClosed, PermissionDenied, RaftschedError, Unauthenticated, from_refusal
 from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import is_unknown_field
-from raftsched.client.transport.failover import NodePool, current_timeout_s, error_of, final_error, more_informative
-from raftsched.client.transport.stubs import Method, Response, Stubs
+from raftsched.client.transport.failover import (
+    NodePool,
+    current_timeout_s,
+    error_of,
+    final_error,
+    more_informative,
+    retry_after_s,
+)
+from raftsched.client.transport.network import was_never_sent
+from raftsched.client.transport.stubs import Metadata, Method, Response, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
 # The limits of one bulk call, from job.proto and dedup.proto: create requests, dedup key requests, and bytes. The byte
@@ -40,22 +51,68 @@ SINGLY_S = 60.0
 Sent = TypeVar("Sent", bound=Message)
 
 
-class _Queued:
-    """One caller's request, with the future that the caller awaits."""
+class Pending:
+    """A request, and what is known about its outcome.
 
-    __slots__ = ("deadline_s", "error", "request", "response", "size")
+    `is_final` is set with `response`, or with an `error` that no retry can change. Until then, `error` is the most
+    informative error so far, or None if no node has seen the request.
+    """
 
-    def __init__(self, request: Any, deadline_s: float, loop: asyncio.AbstractEventLoop) -> None:
+    __slots__ = ("deadline_s", "error", "is_final", "request", "response", "size", "waiter")
+
+    def __init__(self, request: Any) -> None:
         self.request = request
-        self.size = request.ByteSize()
-        self.deadline_s = deadline_s
-        # The retryable error of a bulk call that carried this request. The request may have been applied anyway.
+        self.size: int = request.ByteSize()
+        self.response: Any = None
         self.error: RaftschedError | None = None
-        # A result of None means that the caller must send the request by itself.
-        self.response: asyncio.Future[Any] = loop.create_future()
+        self.is_final = False
+        # A queued request has a deadline, and a future that its caller awaits. If that future resolves before the
+        # outcome is final, the caller sends the request by itself.
+        self.deadline_s = 0.0
+        self.waiter: asyncio.Future[None] | None = None
+
+    @property
+    def is_awaited(self) -> bool:
+        return not self.is_final and not (self.waiter is not None and self.waiter.done())
+
+    def succeed(self, response: Message) -> None:
+        self.response, self.is_final = response, True
+        self.wake()
+
+    def fail(self, error: RaftschedError) -> None:
+        if error.retryable:
+            self.error = more_informative(error, self.error, mutates=True)
+        else:
+            self.error, self.is_final = final_error(error, self.error, mutates=True), True
+            self.wake()
+
+    def wake(self) -> None:
+        if self.waiter is not None and not self.waiter.done():
+            self.waiter.set_result(None)
 
 
-_Outcomes = Iterable[tuple[_Queued, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]]
+class Bulk(list[Pending]):
+    """The requests of one bulk call."""
+
+    @classmethod
+    def take(cls, queue: deque[Pending], capacity: int) -> "Bulk":
+        """Dequeues the oldest requests that are still awaited, as many as fit into one message."""
+        taken, size = cls(), 0
+        while queue and len(taken) < capacity:
+            if queue[0].is_awaited:
+                size += queue[0].size
+                if taken and size > BULK_BYTES:
+                    break
+                taken.append(queue[0])
+            queue.popleft()
+        return taken
+
+    def ByteSize(self) -> int:
+        """Lets a connection pool give a large call more time, as it does for a message."""
+        return sum([pending.size for pending in self])
+
+
+_Outcomes = Iterable[tuple[Pending, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]]
 
 
 class _Coalescer(ABC):
@@ -72,11 +129,11 @@ class _Coalescer(ABC):
     def __init__(self, pool: NodePool, timeout_s: float) -> None:
         self._pool = pool
         self._timeout_s = timeout_s
-        self._waiting: deque[_Queued] = deque()
+        self._waiting: deque[Pending] = deque()
         # The calls that queued requests are waiting behind, single or bulk, each with the timer that ends that wait.
         self._in_flight: dict[object, asyncio.TimerHandle] = {}
         # The task of each unfinished bulk call, with its requests, so that `close` can fail them.
-        self._messages: dict[asyncio.Task[None], list[_Queued]] = {}
+        self._messages: dict[asyncio.Task[None], Bulk] = {}
         self._singly_until_s = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -85,11 +142,14 @@ class _Coalescer(ABC):
         """Returns how many requests a new call may take now; 0 if they should wait for a call in flight."""
 
     @abstractmethod
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
+    async def _bulk(self, stubs: Stubs, together: Sequence[Pending], **options: Any) -> _Outcomes:
         """Makes the bulk call, and pairs each request with its outcome."""
 
-    async def call(self, method: Method[Sent, Response], request: Sent) -> Response:
-        """Sends the request, with the same response and errors as `NodePool.call` would give for it alone."""
+    async def call(self, method: Method[Sent, Response], request: Sent, in_bulk: Message | None = None) -> Response:
+        """Sends the request, with the same response and errors as `NodePool.call` would give for it alone.
+
+        `method` sends it singly. A bulk call carries `in_bulk` in its place, if that is given.
+        """
         timeout_s = current_timeout_s(self._timeout_s)
         if blocking.is_active():
             # A blocking call has no concurrent calls on an event loop to join.
@@ -106,25 +166,36 @@ class _Coalescer(ABC):
         deadline_s = now_s + timeout_s
         before: RaftschedError | None = None
         if self._singly_until_s <= now_s:
-            queued = _Queued(request, deadline_s, loop)
+            queued = Pending(in_bulk or request)
+            queued.deadline_s, queued.waiter = deadline_s, loop.create_future()
             self._waiting.append(queued)
             if len(self._waiting) == 1:
                 self._send_soon()
-            response: Response | None = await queued.response
-            if response is not None:
-                return response
-            before = queued.error
+            await queued.waiter
+            if queued.response is not None:
+                return cast("Response", queued.response)
+            if (before := queued.error) is not None and queued.is_final:
+                raise before
         call = self._begin()
         try:
             return await self._pool.call(method, request, timeout_s=deadline_s - loop.time(), before=before)
         finally:
             self._end(call)
 
+    async def call_bulk(self, together: Bulk, timeout_s: float) -> None:
+        """Sends the requests as one bulk call, with failover, and sets their outcomes. Raises the whole call's error.
+
+        A request whose outcome is not final afterwards may still succeed if it is sent singly.
+        """
+        await self._pool.call(
+            lambda stubs: partial(self._attempt, stubs), Bulk(together), timeout_s=timeout_s, mutates=True
+        )
+
     def close(self) -> None:
         """Fails queued and bulk requests with ClientClosed. Single calls fail when the pool closes."""
         for queued in (*self._waiting, *chain.from_iterable(self._messages.values())):
-            if not queued.response.done():
-                queued.response.set_exception(ClientClosed())
+            if queued.is_awaited:
+                queued.fail(ClientClosed())
         self._waiting.clear()
         for task in self._messages:
             task.cancel()
@@ -139,27 +210,13 @@ class _Coalescer(ABC):
 
     def _send(self) -> None:
         while self._waiting and (capacity := self._capacity()):
-            together = self._take(capacity)
+            together = Bulk.take(self._waiting, capacity)
             if len(together) == 1:
-                together[0].response.set_result(None)
+                together[0].wake()
             elif together:
                 task = asyncio.create_task(self._send_bulk(together, self._begin()))
                 self._messages[task] = together
                 task.add_done_callback(self._messages.pop)
-
-    def _take(self, capacity: int) -> list[_Queued]:
-        """Dequeues the oldest requests that are still awaited, as many as fit into one message."""
-        taken: list[_Queued] = []
-        size = 0
-        while self._waiting and len(taken) < capacity:
-            queued = self._waiting[0]
-            if not queued.response.done():
-                size += queued.size
-                if taken and size > BULK_BYTES:
-                    break
-                taken.append(queued)
-            self._waiting.popleft()
-        return taken
 
     def _begin(self) -> object:
         call = object()
@@ -174,80 +231,89 @@ class _Coalescer(ABC):
             if self._waiting:
                 self._send_soon()
 
-    async def _send_bulk(self, together: list[_Queued], call: object) -> None:
+    async def _send_bulk(self, together: Bulk, call: object) -> None:
         """Sends the requests as one bulk call, with failover.
 
         If that fails, each request that has at least `MAX_WAIT_S` of its timeout left is sent singly by its caller. The
-        others fail with the bulk call's error.
+        others fail with the bulk call's error, and so do all if the node has asked for a pause.
         """
         now_s = asyncio.get_running_loop().time
-        error: RaftschedError | None = None
         try:
-            await self._pool.call(
-                lambda stubs: partial(self._attempt, stubs),
-                together,
-                timeout_s=min(queued.deadline_s for queued in together) - now_s(),
-                mutates=True,
-            )
-        except RaftschedError as raised:
-            error = raised
+            await self.call_bulk(together, min(queued.deadline_s for queued in together) - now_s())
+        except RaftschedError as error:
             if error.status_code == code_pb2.UNIMPLEMENTED:
                 self._singly_until_s = now_s() + SINGLY_S
+            for queued in together:
+                if queued.is_awaited and error.retryable:
+                    # Each caller gets a copy, because each error has its own request_id and traceback.
+                    queued.error = copy.copy(error)
+                    queued.is_final = queued.deadline_s - now_s() < MAX_WAIT_S or retry_after_s(error) > 0
         finally:
             for queued in together:
-                if queued.response.done():
-                    continue
-                if error is not None and queued.deadline_s - now_s() < MAX_WAIT_S:
-                    # Each caller gets a copy, because each error has its own request_id and traceback.
-                    queued.response.set_exception(copy.copy(error))
-                else:
-                    if error is not None and error.retryable:
-                        queued.error = copy.copy(error)
-                    queued.response.set_result(None)
+                queued.wake()
             self._end(call)
 
-    async def _attempt(self, stubs: Stubs, together: list[_Queued], **options: Any) -> None:
-        """Makes one attempt on one node with the unresolved requests. Raises a retryable error if some need a retry."""
-        left = [queued for queued in together if not queued.response.done()]
-        if not left:
+    async def _attempt(self, stubs: Stubs, left: Bulk, **options: Any) -> None:
+        """Makes one attempt on one node. If some requests need a retry, keeps those in `left` and raises an error."""
+        if not (together := [pending for pending in left if pending.is_awaited]):
             return
         try:
-            outcomes = await self._bulk(stubs, left, **options)
+            outcomes = await self._bulk(stubs, together, **options)
         except RaftschedError as failure:
-            if (broken := error_of(failure, mutates=True)).retryable:
-                for queued in left:
-                    queued.error = more_informative(copy.copy(broken), queued.error, mutates=True)
+            if failure.retryable and not was_never_sent(failure):
+                for pending in together:
+                    pending.fail(copy.copy(error_of(failure, mutates=True)))
             raise
+        left.clear()
         again: RaftschedError | None = None
-        for queued, outcome in outcomes:
-            if queued.response.done():
-                continue
+        for pending, outcome in outcomes:
             if (kind := outcome.WhichOneof("outcome")) not in ("error", None):
-                queued.response.set_result(getattr(outcome, kind))
+                pending.succeed(getattr(outcome, kind))
                 continue
             error = from_refusal(outcome.error)
+            if is_unknown_field(error) or isinstance(error, PermissionDenied | Unauthenticated):
+                # Only a single call retries without a field that the node is too old for, or with a replaced token.
+                pending.wake()
+                continue
+            pending.fail(error)
             if error.retryable:
+                left.append(pending)
                 again = more_informative(error, again, mutates=True)
-                queued.error = more_informative(error, queued.error, mutates=True)
-            elif is_unknown_field(error):
-                # The node is too old to know one of the request's fields. Send the request singly, because only a
-                # single call retries without such a field.
-                queued.response.set_result(None)
-            else:
-                queued.response.set_exception(final_error(error, queued.error, mutates=True))
         if again is not None:
             raise again
 
 
+def new_send(request: job_pb2.CreateJobRequest, *, id_only: bool) -> job_pb2.Send:
+    """Returns a copy of the request with the current trace context."""
+    return job_pb2.Send(request=request, id_only=id_only, **tracing.trace_headers())
+
+
 class CreateCoalescer(_Coalescer):
-    """Coalesces CreateJob requests into BulkCreateJobs."""
+    """Coalesces single creates into the messages of SendJobs. Its pending requests are Send messages."""
+
+    async def create(self, request: job_pb2.CreateJobRequest, *, id_only: bool) -> job_pb2.CreateJobResponse:
+        in_bulk = None if blocking.is_active() else new_send(request, id_only=id_only)
+        return await self.call(lambda stubs: partial(self._alone, stubs, id_only), request, in_bulk)
 
     def _capacity(self) -> int:
         return BULK_REQUESTS if len(self._in_flight) < MAX_CALLS else 0
 
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
-        request = job_pb2.BulkCreateJobsRequest(requests=[queued.request for queued in together])
-        return zip(together, (await stubs.jobs.BulkCreateJobs(request, **options)).outcomes, strict=True)
+    async def _bulk(self, stubs: Stubs, together: Sequence[Pending], **options: Any) -> _Outcomes:
+        return zip(together, await self._outcomes(stubs, [one.request for one in together], **options), strict=True)
+
+    async def _alone(
+        self, stubs: Stubs, id_only: bool, request: job_pb2.CreateJobRequest, **options: Any
+    ) -> job_pb2.CreateJobResponse:
+        (outcome,) = await self._outcomes(stubs, [new_send(request, id_only=id_only)], **options)
+        if not outcome.HasField("created"):
+            raise from_refusal(outcome.error)
+        return outcome.created
+
+    def _outcomes(
+        self, stubs: Stubs, sends: list[job_pb2.Send], *, timeout: float, metadata: Metadata
+    ) -> Awaitable[Sequence[job_pb2.CreateOutcome]]:
+        support = self._pool.stream_support[stubs.channel.address]
+        return support.send(stubs, job_pb2.SendJobsRequest(sends=sends), timeout, metadata)
 
 
 class KeyCoalescer(_Coalescer):
@@ -259,7 +325,7 @@ class KeyCoalescer(_Coalescer):
         # would only split the same few requests into two smaller messages.
         return BULK_KEYS if not self._in_flight or len(self._waiting) >= BULK_KEYS else 0
 
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:
+    async def _bulk(self, stubs: Stubs, together: Sequence[Pending], **options: Any) -> _Outcomes:
         completions = [queued for queued in together if type(queued.request) is dedup_pb2.CompleteRequest]
         claims = [queued for queued in together if type(queued.request) is dedup_pb2.ClaimRequest]
         request = dedup_pb2.BulkChangeKeysRequest(

@@ -82,12 +82,11 @@ class ClientPart:
             self._refused(error, request.request_id)
             raise
 
-    async def _create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
-        if tracing.spans is not None:
-            # A call carries only one trace context, so traced creates are not coalesced.
-            return await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
+    async def _create(self, request: job_pb2.CreateJobRequest, *, id_only: bool = False) -> job_pb2.CreateJobResponse:
+        """With `id_only`, the job in the response may have nothing but its id."""
         try:
-            response = await self._creates.call(lambda stubs: stubs.jobs.CreateJob, request)
+            with tracing.spans.call(request) if tracing.spans else nullcontext():
+                response = await self._creates.create(request, id_only=id_only)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise

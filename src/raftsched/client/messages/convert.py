@@ -3,15 +3,17 @@
 A `…_message` function builds a message and raises InvalidField for a bad argument. A `…_value` function decodes one.
 """
 
+import dataclasses
 import json
 import uuid
-from collections.abc import Iterable, Mapping
-from functools import lru_cache
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from functools import lru_cache, partial
+from operator import attrgetter
 from typing import Any
 
 from raftsched.client import cluster_values, values
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.convert_schedules import recurrence, set_rule, set_schedule
+from raftsched.client.messages.convert_schedules import SCHEDULE_FIELDS, recurrence, set_one_off, set_rule, set_schedule
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import (
     assign,
@@ -36,22 +38,83 @@ from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_p
 _JSON = "application/json"
 _TEXT = "text/plain; charset=utf-8"
 _json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+_MAX_CACHED_PARTS = 50_000
+
+# These settings often differ from job to job, so they are set individually instead of being part of the cache key.
+_PER_JOB_SETTINGS = ("tenant", "concurrency_key")
+_NO_SETTINGS = ("name", "key", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
+_setting_values = attrgetter(
+    *(field.name for field in dataclasses.fields(values.JobSpec) if field.name not in _NO_SETTINGS)
+)
+_schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in ("run_at", "delay")))
 
 
 def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> job_pb2.Job:
-    """Builds the Job message for a spec. Raises InvalidField.
-
-    `namespace` is used if the spec has none. With `needs_schedule`, a spec without a schedule runs once, now.
-    """
-    job = job_pb2.Job()
-    set_per_job_fields(job, spec)
-    set_settings(job, spec, namespace)
-    set_schedule(job, spec, is_needed=needs_schedule)
+    """Builds the Job message for one spec; see JobEncoder. Raises InvalidField."""
+    JobEncoder(namespace, needs_schedule=needs_schedule).fill(job := job_pb2.Job(), spec)
     return job
 
 
-def set_per_job_fields(job: job_pb2.Job, spec: values.JobSpec) -> None:
-    """Sets the payload, name, job key and labels. Raises InvalidField."""
+class JobEncoder:
+    """Converts specs to Job messages. It converts each distinct schedule and each distinct set of settings only once.
+
+    `namespace` is used if a spec has none. With `needs_schedule`, a spec without a schedule runs once, now.
+    """
+
+    def __init__(self, namespace: str, *, needs_schedule: bool = True) -> None:
+        self._settings = _PartCache(partial(_set_shared_settings, namespace=namespace))
+        self._schedules = _PartCache(partial(set_schedule, is_needed=needs_schedule))
+
+    def fill(self, job: job_pb2.Job, spec: values.JobSpec) -> None:
+        """Sets the fields of an empty message. Raises InvalidField."""
+        # `datetime.fold`, which says whether a repeated local time is the first or the second, is part of the cache
+        # key. Datetimes that differ only in it compare equal, but are an hour apart.
+        folds = getattr(spec.start, "fold", 0), getattr(spec.end, "fold", 0)
+        schedule = _schedule_values(spec), folds, spec.run_at is None, spec.delay is None
+        settings = self._settings.of(_setting_values(spec), spec)[2]
+        run_at, delay, when = self._schedules.of(schedule, spec)
+        job.MergeFromString(settings + when)
+        if spec.run_at is not run_at or spec.delay is not delay:
+            set_one_off(job, spec)
+        if spec.tenant:
+            assign(job, "tenant", spec.tenant)
+        if spec.concurrency_key:
+            assign(job, "concurrency_key", spec.concurrency_key)
+        _set_per_job_fields(job, spec)
+
+
+class _PartCache:
+    """A cache of serialized partial Job messages.
+
+    A *part* is either a job's schedule or its shared settings, and `fill` sets that part's fields from a spec.
+    """
+
+    def __init__(self, fill: Callable[[job_pb2.Job, values.JobSpec], None]) -> None:
+        self._fill = fill
+        self._known: dict[Hashable, tuple[object, object, bytes]] = {}
+
+    def of(self, key: Hashable, spec: values.JobSpec) -> tuple[object, object, bytes]:
+        """Returns `run_at` and `delay` of the first spec with this key, and that spec's serialized part.
+
+        The key omits the values of these two, so the caller must set them again if its spec has other values.
+        """
+        try:
+            return self._known[key]
+        except KeyError:
+            is_key = True
+        except TypeError:
+            # The key contains a list, which is unhashable and may have changed since the last spec, so skip the cache.
+            is_key = False
+        self._fill(job := job_pb2.Job(), spec)
+        part = spec.run_at, spec.delay, job.SerializeToString()
+        if is_key:
+            if len(self._known) == _MAX_CACHED_PARTS:
+                self._known.clear()
+            self._known[key] = part
+        return part
+
+
+def _set_per_job_fields(job: job_pb2.Job, spec: values.JobSpec) -> None:
     if spec.payload is not None:
         job.payload, content_type = encode_payload(spec.payload)
         if not spec.content_type:
@@ -68,14 +131,15 @@ def set_per_job_fields(job: job_pb2.Job, spec: values.JobSpec) -> None:
         set_labels(job, spec.labels)
 
 
-def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None:
-    """Sets every field except the schedule, payload, name, job key and labels. Raises InvalidField."""
+def _set_shared_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None:
     assign(job, "namespace", spec.namespace or namespace)
     if spec.handler:
         assign(job, "handler", spec.handler)
     if spec.content_type:
         assign(job, "content_type", spec.content_type)
     set_plain_settings(job, spec)
+    for name in _PER_JOB_SETTINGS:
+        job.ClearField(name)
     if spec.if_waiting is not IfWaiting.UNSPECIFIED:
         assign(job, "if_waiting", f"IF_WAITING_{member_name(IfWaiting, spec.if_waiting, 'if_waiting')}")
     if spec.if_running is not IfRunning.UNSPECIFIED:

@@ -5,7 +5,8 @@ import itertools
 from collections.abc import Sequence
 
 from raftsched.client.async_client import Client
-from raftsched.client.calls.create_together import Creation, create_together
+from raftsched.client.calls.coalescing import Pending
+from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.tasks.sending import Outgoing
 
@@ -36,13 +37,13 @@ def _can_share_a_call(outgoing: Outgoing) -> bool:
 
 
 def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, RaftschedError]]:
-    creations: dict[Outgoing, Creation] = {}
+    creations: dict[Outgoing, Pending] = {}
     errors: dict[Outgoing, RaftschedError] = {}
 
     async def create(client: Client) -> None:
         for outgoing in sends:
             try:
-                creations[outgoing] = Creation(outgoing._single_request(client))
+                creations[outgoing] = Pending(outgoing._single_request(client))
             except RaftschedError as error:
                 errors[outgoing] = error
         await create_together(client, list(creations.values()))
@@ -55,9 +56,9 @@ def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, Raftsche
     failed = []
     for outgoing in sends:
         creation = creations.get(outgoing)
-        if creation is not None and creation.job_id is not None:
-            outgoing.job_ids = [creation.job_id]
-            outgoing.merged = {0} if creation.merged else set()
+        if creation is not None and creation.response is not None:
+            outgoing.job_ids = [creation.response.job.id]
+            outgoing.merged = {0} if creation.response.merged else set()
         else:
             # Each send gets a copy, because each error has its own request id.
             own = copy.copy(errors.get(outgoing) or (creation and creation.error) or outage)

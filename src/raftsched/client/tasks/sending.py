@@ -52,7 +52,8 @@ class Outgoing:
 
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:
-            response = await create_on_any_release(client, client._create, self._single_request(client))
+            create = partial(client._create, id_only=True)
+            response = await create_on_any_release(client, create, self._single_request(client))
             self.merged = {0} if response.merged else set()
             return [response.job.id]
         # The batches and their request ids are those of `Client.create_many`, which earlier releases used here.

@@ -9,9 +9,12 @@ import asyncio
 import contextlib
 import math
 import select
+import threading
 import time
+import traceback
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
 from contextvars import ContextVar
+from types import BuiltinFunctionType
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -20,6 +23,9 @@ T = TypeVar("T")
 _deadline_s: ContextVar[float | None] = ContextVar("raftsched_blocking_deadline_s", default=None)
 # poll(2) takes its timeout as a C int of milliseconds.
 _LONGEST_WAIT_S = 3_600.0
+_LOCK_POLL_S = 0.01
+# The packages whose code raises the client's own timeouts and network errors.
+_OWN_PACKAGES = ("raftsched", "asyncio", "socket", "ssl", "gevent", "eventlet")
 
 
 class _Expired(BaseException):
@@ -73,6 +79,28 @@ def interruptible(*kinds: type[Exception]) -> Iterator[None]:
         raise _Interrupted(error) from None
     finally:
         _deadline_s.reset(token)
+
+
+def reraise_if_from_application(error: OSError) -> None:
+    """Must begin each `except` block of a send that would catch the TimeoutError of a signal handler.
+
+    Such a handler may run between any two instructions. Its exception is recognized by the frame that raised it.
+    """
+    if error.errno is None or isinstance(error, TimeoutError | InterruptedError):
+        *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in _OWN_PACKAGES:
+            raise error
+
+
+def acquire(lock: threading.Lock, timeout_s: float) -> None:
+    """Inside `run`, tries to acquire the lock for up to `timeout_s`. It may also return early."""
+    timeout_s = min(timeout_s, _LONGEST_WAIT_S, _time_left_s(_deadline_s.get() or math.inf))
+    with interruptible(Exception):
+        if type(lock).__module__ == "_thread" and not isinstance(time.sleep, BuiltinFunctionType):
+            # After `monkey.patch_all(thread=False)`, a lock would also block the greenlet that is to release it.
+            time.sleep(min(timeout_s, _LOCK_POLL_S))
+        else:
+            lock.acquire(timeout=timeout_s)
 
 
 async def on_loop(awaitable: Awaitable[T]) -> T:

@@ -1,6 +1,7 @@
 """The circuit breaker of sends, which keeps an outage of the cluster from occupying every thread of a web server."""
 
 import contextlib
+import math
 import secrets
 from collections.abc import Iterator
 
@@ -8,7 +9,7 @@ from google.rpc import code_pb2
 
 from raftsched.client.errors import RaftschedError, Unavailable
 from raftsched.client.transport.blocking import now_s
-from raftsched.client.transport.failover import Limit, limited
+from raftsched.client.transport.failover import Limit, blames_connection, limited
 
 # A probe may take this many times as long as the last successful send, within these bounds. Without such a send it
 # gets the lower bound, because hung nodes make each probe occupy its thread for the whole time.
@@ -32,6 +33,8 @@ _LONG_PROBE_INTERVALS_S = range(30, 90)
 class CircuitBreaker:
     """Rejects sends at once after one has failed, until a probe succeeds.
 
+    A failure does not count if the node is overloaded, or if another send was served in the second half of its time.
+
     There is no background thread, so the probe is the first send after a pause. It tries each node once, and briefly.
     About once a minute, a probe gets the whole send timeout, in case the cluster has merely become slow.
 
@@ -43,6 +46,8 @@ class CircuitBreaker:
     def __init__(self) -> None:
         # The message of the last failure, and its time.
         self._failure: tuple[str, float] | None = None
+        # When a node last accepted or refused a send.
+        self._served_s = -math.inf
         # The timeout of a probe, and the time from which the next one gets the whole send timeout instead.
         self._probe_s = _MIN_PROBE_S
         self._long_probe_at_s = 0.0
@@ -60,13 +65,13 @@ class CircuitBreaker:
             with limited(limit):
                 yield
         except RaftschedError as error:
-            if error.retryable:
+            if blames_connection(error):
                 self._open(error, began_s, had_whole_timeout=limit.timeout_s == timeout_s)
             elif error.status_code is not None:
                 # A node has refused the request, so the cluster works.
-                self._failure = None
+                self._failure, self._served_s = None, now_s()
             raise
-        self._failure = None
+        self._failure, self._served_s = None, now_s()
         self._probe_s = min(max(_PROBE_FACTOR * (now_s() - began_s), _MIN_PROBE_S), _MAX_PROBE_S)
 
     def _admit(self, began_s: float, timeout_s: float) -> Limit:
@@ -85,6 +90,8 @@ class CircuitBreaker:
 
     def _open(self, error: RaftschedError, began_s: float, *, had_whole_timeout: bool) -> None:
         ended_s = now_s()
+        if (began_s + ended_s) / 2 < self._served_s <= ended_s:
+            return
         self._rejects_s = (0.0, ended_s + min(max(_PAUSE_FACTOR * (ended_s - began_s), _MIN_PAUSE_S), _MAX_PAUSE_S))
         if had_whole_timeout:
             self._long_probe_at_s = ended_s + secrets.choice(_LONG_PROBE_INTERVALS_S)

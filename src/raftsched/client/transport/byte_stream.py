@@ -4,11 +4,8 @@ The socket is non-blocking, and every wait goes through `blocking`. Failures are
 is a TimeoutError.
 """
 
-import asyncio
 import contextlib
-import encodings.idna  # noqa: F401 Otherwise the first getaddrinfo imports it, perhaps while another thread forks.
 import errno
-import ipaddress
 import os
 import socket
 import ssl
@@ -17,30 +14,7 @@ from typing import Any
 
 from raftsched.client.transport import blocking
 
-# An address family, and an address of that family.
-Endpoint = tuple[socket.AddressFamily, Any]
-
 _READ_BYTES = 65_536
-
-
-async def resolve(host: str, port: int) -> list[Endpoint]:
-    """Returns the host's IP addresses. The system's resolver has its own timeouts, and cannot be interrupted."""
-    if blocking.is_active():
-        with blocking.interruptible(TimeoutError, InterruptedError):
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    elif _is_ip_address(host):
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    else:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    return [(family, address) for family, _, _, _, address in found]
-
-
-def _is_ip_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 class ByteStream:
@@ -62,6 +36,9 @@ class ByteStream:
             await self._wait(deadline_s, to_write=True)
         if code not in (0, errno.EISCONN):
             raise OSError(code, os.strerror(code))
+
+    async def handshake(self, deadline_s: float) -> None:
+        """Must follow `connect`. An unencrypted connection has nothing to negotiate."""
 
     async def write(self, data: bytes, deadline_s: float) -> None:
         left = memoryview(data)
@@ -123,8 +100,7 @@ class TlsByteStream(ByteStream):
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host.removesuffix("."))
 
-    async def connect(self, address: Any, deadline_s: float) -> None:
-        await super().connect(address, deadline_s)
+    async def handshake(self, deadline_s: float) -> None:
         while True:
             try:
                 self._tls.do_handshake()

@@ -5,6 +5,7 @@ Concurrent calls share a channel, and go round-robin over the healthy nodes.
 
 import asyncio
 import contextlib
+import contextvars
 from functools import partial
 from typing import Any
 
@@ -17,15 +18,26 @@ from raftsched.client.errors import ClientClosed, DeadlineExceeded, OtherEventLo
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.compatibility import call_any_release
-from raftsched.client.transport.failover import Node, NodePool
+from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.host import check_host, note_channel
-from raftsched.client.transport.network import CHANNEL_OPTIONS, enforce_timeout, translate_proxy_error
+from raftsched.client.transport.network import (
+    CHANNEL_OPTIONS,
+    NO_RESPONSE_HEADERS,
+    enforce_timeout,
+    incomplete_response,
+    translate_proxy_error,
+    was_never_sent,
+)
 from raftsched.client.transport.pem_files import PemFiles, Plaintext
-from raftsched.client.transport.stubs import Method, Request, Response, Stubs
+from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
 from raftsched.client.transport.target import Target
 
 # A connection is replaced when a call on it times out and its calls have had no response for this long.
 _REPLACE_AFTER_S = 1.0
+# The limit of a connection's concurrent exchanges. Proxies allow about 100 streams, and other calls need some of them.
+_MAX_EXCHANGES = 32
+# A connection's streams end after this time without an exchange. Until then, they have tasks on the event loop.
+_STREAMS_IDLE_S = 5.0
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext | None) -> grpc.aio.Channel:
@@ -44,15 +56,24 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext 
 class _Channel:
     """Adapts a gRPC channel to `stubs.Channel`: its calls raise the SDK's errors."""
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
+    def __init__(self, address: str, channel: grpc.aio.Channel) -> None:
+        self.address = address
         self._channel: Any = channel
+        # The open streams that wait for an exchange, each with its path and metadata, and the number of those in use.
+        self._idle: list[tuple[Any, tuple[str, Metadata]]] = []
+        self._exchanges = 0
+        # The task that ends the idle streams, and when an exchange last ended.
+        self._expiry: asyncio.Task[None] | None = None
+        self._used_s = 0.0
 
     def unary(self, path: str, response_type: type[Message]) -> Any:
         method = self._channel.unary_unary(path, **_codecs(response_type))
 
         async def call(request: Message, **options: Any) -> Any:
             try:
-                return await method(request, **options)
+                if (response := await method(request, **options)) is not None:
+                    return response
+                error: RaftschedError = incomplete_response(f"it is not a {response_type.__name__}")
             except grpc.aio.AioRpcError as failure:
                 error = translate_proxy_error(from_rpc(failure))
             # The error is raised outside the `except` block. Otherwise its `__context__` would refer to gRPC's call,
@@ -64,6 +85,82 @@ class _Channel:
     def streaming(self, path: str, response_type: type[Message]) -> Any:
         method = self._channel.unary_stream(path, **_codecs(response_type))
         return lambda request, metadata: _Stream(method(request, metadata=metadata))
+
+    async def exchange(
+        self, path: str, request: Message, response_type: type[Parsed], timeout_s: float, metadata: Metadata
+    ) -> Parsed | None:
+        if self._exchanges >= _MAX_EXCHANGES:
+            return None
+        if self._expiry is None:
+            self._expiry = asyncio.create_task(self._expire_streams(), context=contextvars.Context())
+        call = self._take_idle((path, metadata))
+        if is_new := call is None:
+            call = self._channel.stream_stream(path, **_codecs(response_type))(metadata=metadata)
+        awaits_headers = False
+
+        async def write_and_read() -> Any:
+            nonlocal awaits_headers
+            # If the stream has just ended, the read reports its status.
+            with contextlib.suppress(asyncio.InvalidStateError):
+                await call.write(request)
+            if is_new:
+                awaits_headers = True
+                await call.initial_metadata()
+                awaits_headers = False
+            return await call.read()
+
+        self._exchanges += 1
+        response = None
+        try:
+            response = await enforce_timeout(write_and_read(), timeout_s, has_deadline=False)
+            if response is not None:
+                return response if isinstance(response, response_type) else None
+            error: RaftschedError = incomplete_response(f"it is not a {response_type.__name__}")
+        except grpc.aio.AioRpcError as failure:
+            error = translate_proxy_error(from_rpc(failure))
+        except DeadlineExceeded as late:
+            error = DeadlineExceeded(NO_RESPONSE_HEADERS if awaits_headers else late.message, code=late.status_code)
+        finally:
+            self._exchanges -= 1
+            self._used_s = now_s()
+            if isinstance(response, response_type):
+                self._idle.append((call, (path, metadata)))
+            else:
+                call.cancel()
+        raise error
+
+    async def close(self) -> None:
+        try:
+            if (expiry := self._expiry) is not None and expiry.get_loop() is asyncio.get_running_loop():
+                expiry.cancel()
+                await asyncio.wait([expiry])
+        finally:
+            await self._channel.close(None)
+
+    def _take_idle(self, wanted: tuple[str, Metadata] | None) -> Any:
+        """Removes and returns the newest open stream with this path and metadata, or None. Ends all newer ones."""
+        while self._idle:
+            call, opened_with = self._idle.pop()
+            if opened_with == wanted and not call.done():
+                return call
+            call.cancel()
+        return None
+
+    async def _expire_streams(self) -> None:
+        """Ends the streams when they are idle, or when `close` or the end of `asyncio.run` cancels this task."""
+        try:
+            while self._exchanges or now_s() < self._used_s + _STREAMS_IDLE_S:  # noqa: ASYNC110
+                await asyncio.sleep(_STREAMS_IDLE_S / 4)
+        except asyncio.CancelledError:
+            self._take_idle(None)
+            # gRPC reports the end of each stream to this event loop, and logs an error if the loop is closed by then.
+            # This wait ends at once, but its event queues behind those reports.
+            with contextlib.suppress(grpc.aio.UsageError, TimeoutError):
+                async with asyncio.timeout(_REPLACE_AFTER_S):
+                    await self._channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
+        else:
+            self._take_idle(None)
+        self._expiry = None
 
 
 def _codecs(response_type: type[Message]) -> dict[str, Any]:
@@ -103,11 +200,12 @@ class _Stream:
 class _Connection:
     """A gRPC channel, with the timestamps that show whether its connection is still alive."""
 
-    __slots__ = ("calls", "channel", "last_response_s", "stubs", "timing_out_since_s")
+    __slots__ = ("adapter", "calls", "channel", "last_response_s", "stubs", "timing_out_since_s")
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
+    def __init__(self, address: str, channel: grpc.aio.Channel) -> None:
         self.channel = channel
-        self.stubs = Stubs(_Channel(channel))
+        self.adapter = _Channel(address, channel)
+        self.stubs = Stubs(self.adapter)
         # The number of calls in flight. A replaced connection is closed when this reaches 0.
         self.calls = 0
         # When a call last ended other than by a timeout; initially, when the channel was opened.
@@ -178,7 +276,7 @@ class ChannelPool(NodePool):
         self._closed = True
         self._replace_all()
         while self._replaced:
-            await self._replaced.pop().channel.close(None)
+            await self._replaced.pop().adapter.close()
 
     async def disconnect(self) -> None:
         """Closes each channel after its last call. The next call reconnects."""
@@ -198,17 +296,17 @@ class ChannelPool(NodePool):
             self._credentials = credentials
             self._replace_all()
         if (connection := self._current.get(node.address)) is None:
-            connection = self._current[node.address] = _Connection(open_channel(node.address, credentials))
+            connection = self._current[node.address] = _Connection(
+                node.address, open_channel(node.address, credentials)
+            )
         connection.calls += 1
         sent_s = now_s()
         rpc = partial(method(connection.stubs), metadata=self.target.metadata())
         try:
             response = await enforce_timeout(call_any_release(rpc, request, timeout_s), timeout_s)
         except RaftschedError as error:
-            if error.status_code != code_pb2.DEADLINE_EXCEEDED:
-                connection.note_response()
-            elif connection is self._current.get(node.address):
-                self._timed_out(connection, sent_s)
+            if connection is self._current.get(node.address):
+                self._note_error(connection, error, sent_s)
             raise
         except asyncio.CancelledError:
             task = asyncio.current_task()
@@ -226,6 +324,15 @@ class ChannelPool(NodePool):
     def _newest_credentials(self) -> grpc.ChannelCredentials | Plaintext:
         credentials = self.target.credentials
         return credentials.current() if isinstance(credentials, PemFiles) else credentials
+
+    def _note_error(self, connection: _Connection, error: RaftschedError, sent_s: float) -> None:
+        """Replaces a current connection whose node cannot serve. A channel that has none reconnects by itself."""
+        if error.reason == DeadlineExceeded.default_reason:
+            self._timed_out(connection, sent_s)
+        elif blames_connection(error) and not was_never_sent(error):
+            self._replaced.add(self._current.pop(connection.adapter.address))
+        else:
+            connection.note_response()
 
     def _timed_out(self, connection: _Connection, sent_s: float) -> None:
         """Replaces a connection that has stopped responding, together with all others that have been silent as long.
@@ -249,4 +356,4 @@ class ChannelPool(NodePool):
     async def _close_unused(self) -> None:
         for connection in [connection for connection in self._replaced if not connection.calls]:
             self._replaced.discard(connection)
-            await connection.channel.close(None)
+            await connection.adapter.close()

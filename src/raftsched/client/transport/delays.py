@@ -83,7 +83,8 @@ async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -
     try:
         async with blocking.timeout(began_s + client._timeout_s - blocking.now_s()):
             yield
-    except TimeoutError:
+    except TimeoutError as timeout:
+        blocking.reraise_if_from_application(timeout)
         error = DeadlineExceeded()
         error.request_id = request_id
         raise error from None

@@ -1,7 +1,7 @@
 """Unary calls that fail over between nodes: the part that both kinds of connection pool share.
 
 Every node accepts every call, so the client never needs to know the leader. A failed attempt is retried on the next
-healthy node until the call's timeout.
+healthy node until the call's timeout. One address may stand for several nodes, so a retry also takes a new connection.
 """
 
 import contextlib
@@ -19,12 +19,14 @@ from raftsched.client.errors import (
     DisksNearlyFull,
     InvalidField,
     OutcomeUnknown,
+    Overloaded,
     RaftschedError,
     Unavailable,
 )
 from raftsched.client.transport import blocking
-from raftsched.client.transport.network import unreachable_error, was_never_sent
+from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
+from raftsched.client.transport.send_streams import StreamSupport
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.client.transport.target import Target
 
@@ -38,6 +40,13 @@ _FIRST_ATTEMPT_S = 3.0
 # When an attempt gets nearly all of the call's remaining time (see `_next_attempt_timeout_s`), this much is reserved
 # for one more attempt.
 _LAST_ATTEMPT_S = 1.0
+# The timeout does not double for this many attempts that seem to have met a hung node, and not a slow cluster.
+_HUNG_ATTEMPTS = 2
+# A call that is limited to one round makes at least this many attempts, because an address may be a load balancer's.
+_MIN_ROUND = 3
+# After an overloaded node's `retry_after_ms`, a call is retried only if this much of its timeout is left.
+_MIN_RETRY_S = 0.25
+_RETRY_AFTER = "retry_after_ms"
 # After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
 # timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
 _COOLDOWN_S = 1.0
@@ -75,8 +84,21 @@ def _may_have_arrived(error: RaftschedError) -> bool:
 def error_of(error: RaftschedError, *, mutates: bool) -> RaftschedError:
     """Returns the exception for one failed attempt. A write whose connection broke becomes OutcomeUnknown."""
     if mutates and _may_have_arrived(error):
-        return OutcomeUnknown(f"{OutcomeUnknown.__doc__} {error.message}", code=error.status_code)
+        return OutcomeUnknown(
+            f"No complete response arrived, so the request may have been applied: {error}", code=error.status_code
+        )
     return error
+
+
+def retry_after_s(error: RaftschedError) -> float:
+    """Returns the pause for which an overloaded node has asked, or 0."""
+    text = error.metadata.get(_RETRY_AFTER, "")
+    return int(text) / 1000 if text.isdecimal() else 0.0
+
+
+def blames_connection(error: RaftschedError) -> bool:
+    """Whether the error shows that the connection or its node cannot serve. An overloaded node does serve."""
+    return error.retryable and not isinstance(error, Overloaded) and not retry_after_s(error)
 
 
 def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
@@ -93,7 +115,7 @@ def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates
 
 
 class Limit(NamedTuple):
-    """Replaces a client's timeout for some calls. With `is_one_round`, each call tries every node at most once."""
+    """Replaces a client's timeout for some calls. With `is_one_round`, a call ends when it has tried each node."""
 
     timeout_s: float
     is_one_round: bool = False
@@ -140,11 +162,14 @@ class NodePool(ABC):
     def __init__(self, target: Target) -> None:
         self.target = target
         self._nodes = [Node(address) for address in target.addresses]
+        self.stream_support = {address: StreamSupport() for address in target.addresses}
         # Where the search for a healthy node begins. It starts at random, so that processes that start together do not
         # all pick the same node.
         self._next = random.randrange(len(self._nodes))
         # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
         self._response_time_s = 0.0
+        # When a write last succeeded.
+        self._written_s = 0.0
         # Whether the current outage has been logged.
         self._has_warned = False
 
@@ -203,10 +228,12 @@ class NodePool(ABC):
         deadline_s = began_s + timeout_s
         attempt_s = max(self._first_attempt_s(timeout_s - work_s) + work_s, 2 * self._response_time_s)
         backoff_s = _FIRST_BACKOFF_S
-        attempts = 0
+        attempts = hung_attempts = 0
         mutates = mutates or bool(getattr(request, "request_id", ""))
         best_error = before
         is_one_round = (limit := _limit.get()) is not None and limit.is_one_round
+        round_size = max(len(self._nodes), _MIN_ROUND if is_one_round else 1)
+        is_small_send = limit is not None and not work_s
         while True:
             node = self._pick() if address is None else self._named(address)
             sent_s = blocking.now_s()
@@ -226,18 +253,24 @@ class NodePool(ABC):
                 if not error.retryable:
                     raise final_error(error, best_error, mutates=mutates) from None
                 best_error = more_informative(error, best_error, mutates=mutates)
-                timed_out = error.status_code == code_pb2.DEADLINE_EXCEEDED
-                if timed_out and not is_probe:
-                    attempt_s = _next_attempt_timeout_s(attempt_s, deadline_s - blocking.now_s())
-                node.failed(timed_out=timed_out)
             else:
-                self._note_success(node, blocking.now_s() - sent_s)
+                self._note_success(node, sent_s, mutates=mutates)
                 return response
+            if retry_after_s(error):
+                await _pause_for_overload(error, best_error, deadline_s)
+                continue
+            timed_out = error.status_code == code_pb2.DEADLINE_EXCEEDED
+            if timed_out and not is_probe:
+                seems_hung = error.message == NO_RESPONSE_HEADERS or (is_small_send and self._written_s > sent_s)
+                hung_attempts += seems_hung
+                if not seems_hung or hung_attempts > _HUNG_ATTEMPTS:
+                    attempt_s = _next_attempt_timeout_s(attempt_s, deadline_s - blocking.now_s())
+            node.failed(timed_out=timed_out)
             attempts += 1
             now_s = blocking.now_s()
             wait_s = 0.0
             # Fail over to the next node immediately, and back off only after a whole round has failed.
-            if address is not None or attempts % len(self._nodes) == 0:
+            if address is not None or attempts % round_size == 0:
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
             if now_s + wait_s >= deadline_s or (wait_s and is_one_round):
@@ -255,10 +288,13 @@ class NodePool(ABC):
     def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
         return _FIRST_ATTEMPT_S
 
-    def _note_success(self, node: Node, took_s: float) -> None:
+    def _note_success(self, node: Node, sent_s: float, *, mutates: bool) -> None:
+        now_s = blocking.now_s()
+        if mutates:
+            self._written_s = now_s
         node.timeouts = 0
         node.cooldown_until_s = 0.0
-        self._response_time_s = max(took_s, self._response_time_s / 2)
+        self._response_time_s = max(now_s - sent_s, self._response_time_s / 2)
         self._has_warned = False
 
     def _warn(self, left_s: float, cause: RaftschedError) -> None:
@@ -284,6 +320,15 @@ class NodePool(ABC):
             if node.address == address:
                 return node
         raise ValueError(f"{address} is not one of {', '.join(self.addresses)}")
+
+
+async def _pause_for_overload(refusal: RaftschedError, best_error: RaftschedError, deadline_s: float) -> None:
+    """Sleeps for at least the time that the node has asked for. Raises `best_error` if no retry would fit after it."""
+    wait_s = retry_after_s(refusal) * random.uniform(1.0, 1.5)
+    if blocking.now_s() + wait_s + _MIN_RETRY_S >= deadline_s:
+        best_error.metadata[_RETRY_AFTER] = refusal.metadata[_RETRY_AFTER]
+        raise best_error
+    await blocking.sleep(wait_s)
 
 
 def _next_attempt_timeout_s(attempt_s: float, left_s: float) -> float:

@@ -20,6 +20,7 @@ _DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _GOAWAY, _WINDOW_UPDATE, _CONTIN
 _END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
 _ENABLE_PUSH, _INITIAL_WINDOW_SIZE = 2, 4
 _PRIORITY_BYTES = 5
+_CANCEL = 8
 # The protocol's defaults, which apply until a SETTINGS frame changes them. The client never changes its frame size.
 _DEFAULT_WINDOW_BYTES = 65_535
 _FRAME_BYTES = 16_384
@@ -52,8 +53,8 @@ class Framing:
 
     `receive` raises ConnectionError if the peer breaks the protocol or aborts the current stream.
 
-    Invariant: a request starts only while `can_start`, so at most one stream is open, and frames of any other stream
-    are left over from an earlier one.
+    Invariant: a request starts only while `can_start`, and the client ends its side of the previous stream first.
+    Frames of any other stream are thus left over from an earlier one.
     """
 
     def __init__(self) -> None:
@@ -67,6 +68,8 @@ class Framing:
         self._stream_id = -1
         # The part of the request that flow control has not let through yet.
         self._unsent = memoryview(b"")
+        # Whether the client's side of the stream stays open for `write`.
+        self._stays_open = False
         # How many bytes the peer accepts on the connection, on the current stream, and on a new stream.
         self._connection_window = self._stream_window = self._initial_window = _DEFAULT_WINDOW_BYTES
         # Body bytes received since the last top-up of the client's windows.
@@ -85,16 +88,26 @@ class Framing:
 
     @property
     def can_start(self) -> bool:
-        """Whether both sides have ended the last stream, and the peer accepts another."""
-        return self.has_ended and not self._unsent and not self._is_going_away and self._stream_id < _MAX_STREAM_ID
+        """Whether the peer accepts another stream, and both sides have ended the last one unless it stays open."""
+        is_free = self._stays_open or (self.has_ended and not self._unsent)
+        return is_free and not self._is_going_away and self._stream_id < _MAX_STREAM_ID
 
-    def start(self, headers: Iterable[tuple[str, str]], body: bytes) -> None:
+    def start(self, headers: Iterable[tuple[str, str]], body: bytes, *, stays_open: bool = False) -> None:
         """Opens a stream with a request, whose body is not empty and whose headers fit into one frame."""
+        if self._stays_open and self.has_ended:
+            self._send(_RST_STREAM, 0, self._stream_id, _NUMBER.pack(_CANCEL))
+        elif self._stays_open:
+            self._send(_DATA, _END_STREAM, self._stream_id, b"")
+        self._stays_open = stays_open
         self._stream_id += 2
         self.headers, self.body, self.has_ended = {}, bytearray(), False
         self._unsent, self._stream_window = memoryview(body), self._initial_window
         block = _NO_DYNAMIC_TABLE + b"".join([_encoded(*header) for header in headers])
         self._send(_HEADERS, _END_HEADERS, self._stream_id, block)
+
+    def write(self, body: bytes) -> None:
+        """Continues the request of a stream that stays open, after the peer has received all of it so far."""
+        self._unsent = memoryview(body)
 
     def take_output(self) -> bytes:
         """Returns the bytes to send, including as much of the request as the peer's windows allow."""
@@ -105,7 +118,7 @@ class Framing:
             data, self._unsent = self._unsent[:size], self._unsent[size:]
             self._connection_window -= size
             self._stream_window -= size
-            self._send(_DATA, 0 if self._unsent else _END_STREAM, self._stream_id, data)
+            self._send(_DATA, 0 if self._unsent or self._stays_open else _END_STREAM, self._stream_id, data)
         output, self._output = bytes(self._output), bytearray()
         return output
 
@@ -166,8 +179,11 @@ class Framing:
             self._stream_window += window - self._initial_window
             self._initial_window = window
             self._send(_SETTINGS, _ACK, 0, b"")
-        elif kind == _RST_STREAM and stream_id == self._stream_id and not self.has_ended:
-            raise ConnectionError(f"RST_STREAM with error code {_NUMBER.unpack(payload)[0]}")
+        elif kind == _RST_STREAM and stream_id == self._stream_id:
+            if not self.has_ended:
+                raise ConnectionError(f"RST_STREAM with error code {_NUMBER.unpack(payload)[0]}")
+            if self._stays_open:
+                self._stays_open, self._unsent = False, memoryview(b"")
         elif kind == _GOAWAY:
             self._is_going_away = True
             # The frame begins with the id of the last stream that the peer will still finish.

@@ -8,22 +8,30 @@ import base64
 import math
 import ssl
 import struct
+from functools import partial
 from urllib.parse import unquote
 
 from google.rpc import code_pb2
 
 from raftsched.client.errors import DeadlineExceeded, RaftschedError, Unavailable, from_status
 from raftsched.client.transport import blocking
-from raftsched.client.transport.addresses import host_and_port
-from raftsched.client.transport.byte_stream import ByteStream, TlsByteStream, resolve
+from raftsched.client.transport.byte_stream import ByteStream, TlsByteStream
 from raftsched.client.transport.framing import Framing
-from raftsched.client.transport.network import MAX_MESSAGE_BYTES, translate_proxy_error
+from raftsched.client.transport.network import (
+    MAX_MESSAGE_BYTES,
+    NO_RESPONSE_HEADERS,
+    incomplete_response,
+    translate_proxy_error,
+)
+from raftsched.client.transport.resolver import Endpoint, Resolver
 from raftsched.client.transport.stubs import Metadata
 
 # The prefix of each message: whether it is compressed, and its length.
 _PREFIX = struct.Struct(">?I")
 # grpc-timeout has at most eight digits.
 _MAX_TIMEOUT_MS = 99_999_999
+# Up to this much of the time for a connection's handshakes does not count towards the timeout of its first call.
+_FREE_HANDSHAKE_S = 1.0
 # The status of a response that a proxy produced, from gRPC's doc/http-grpc-status-mapping.md.
 _CODE_OF_HTTP_STATUS = {
     b"400": code_pb2.INTERNAL,
@@ -41,11 +49,16 @@ class Connection:
     outcome, such as a timeout or a cancellation, its owner must close it.
     """
 
-    def __init__(self, address: str, tls: ssl.SSLContext | None, stream: ByteStream) -> None:
+    def __init__(self, address: str, endpoint: Endpoint, tls: ssl.SSLContext | None, stream: ByteStream) -> None:
         self.address = address
+        self.endpoint = endpoint
         self.tls = tls
         self._stream = stream
         self._framing = Framing()
+        # The path and metadata of the current call if it is a stream that stays open.
+        self._open_call: tuple[str, Metadata] | None = None
+        # Set from `start` until the call ends, or until a stream that stays open has responded.
+        self._is_busy = False
         self._common_headers = (
             (":method", "POST"),
             (":scheme", "http" if tls is None else "https"),
@@ -54,38 +67,36 @@ class Connection:
 
     @property
     def is_idle(self) -> bool:
-        return self._framing.can_start
+        return not self._is_busy and self._framing.can_start
 
     @classmethod
-    async def open(cls, address: str, tls: ssl.SSLContext | None, deadline_s: float) -> "tuple[Connection, float]":
+    async def open(cls, resolver: Resolver, tls: ssl.SSLContext | None, timeout_s: float) -> "tuple[Connection, float]":
         """Connects to the first IP address of the host that responds. Raises Unavailable.
 
-        Also returns the deadline, postponed by the time of the name lookup. A lookup cannot be cut short, and if it
-        counted, a slow resolver would leave no time for any call.
+        Also returns the rest of the timeout. The name lookup and completed handshakes do not count, or else a slow
+        resolver or a distant cluster would leave no time for any call.
         """
-        host, port = host_and_port(address) or ("", 0)
-        left_s = deadline_s - blocking.now_s()
-        try:
-            endpoints = await resolve(host, port)
-        except (OSError, UnicodeError) as error:
-            raise Unavailable(f"DNS resolution failed for {address}: {error}", code=code_pb2.UNAVAILABLE) from None
-        deadline_s = blocking.now_s() + left_s
+        address, endpoints = resolver.address, await resolver.endpoints()
+        deadline_s = blocking.now_s() + timeout_s
         problems: list[OSError] = []
-        for tried, (family, endpoint) in enumerate(endpoints):
+        for tried, (family, to) in enumerate(endpoints):
             # An address that stays silent must leave time for the others.
-            now_s = blocking.now_s()
-            until_s = now_s + (deadline_s - now_s) / (len(endpoints) - tried)
+            began_s, free_s = blocking.now_s(), 0.0
+            until_s = began_s + (deadline_s - began_s) / (len(endpoints) - tried)
             try:
-                stream = ByteStream(family) if tls is None else TlsByteStream(family, tls, host)
+                stream = ByteStream(family) if tls is None else TlsByteStream(family, tls, resolver.host)
                 try:
-                    await stream.connect(endpoint, until_s)
-                    connection = cls(address, tls, stream)
-                    await connection._handshake(until_s)
+                    connection = cls(address, (family, to), tls, stream)
+                    for step in (partial(stream.connect, to), stream.handshake, connection._handshake):
+                        await step(until_s + free_s)
+                        free_s = min(blocking.now_s() - began_s, _FREE_HANDSHAKE_S)
                 except BaseException:
                     stream.close()
                     raise
-                return connection, deadline_s
+                return connection, deadline_s + free_s - blocking.now_s()
             except OSError as error:
+                blocking.reraise_if_from_application(error)
+                resolver.failed((family, to))
                 problems.append(error)
         timed_out = any(isinstance(problem, TimeoutError) for problem in problems)
         raise Unavailable(
@@ -98,17 +109,31 @@ class Connection:
         try:
             while data := self._stream.read_arrived():
                 self._framing.receive(data)
-        except OSError:
+        except OSError as error:
+            blocking.reraise_if_from_application(error)
             return False
         return self.is_idle
 
-    def start(self, path: str, request: bytes, metadata: Metadata, timeout_s: float) -> None:
-        """Begins a call, which the first `read` sends. `timeout_s` is for the node, and is infinite for a stream."""
+    def start(
+        self, path: str, request: bytes, metadata: Metadata, timeout_s: float, *, stays_open: bool = False
+    ) -> None:
+        """Begins a call, which the first `read` sends. `timeout_s` is for the node, and is infinite for a stream.
+
+        With `stays_open`, one response is expected, and the next request with this path and metadata reuses the stream.
+        """
+        if not self.is_idle:
+            raise Unavailable(f"failed to connect to {self.address}: the peer is closing", code=code_pb2.UNAVAILABLE)
+        self._is_busy = True
+        body = _PREFIX.pack(False, len(request)) + request
+        if self._open_call == (path, metadata) and not self._framing.has_ended:
+            self._framing.write(body)
+            return
+        self._open_call = (path, metadata) if stays_open else None
         headers = [*self._common_headers, (":path", path)]
         if timeout_s != math.inf:
             headers.append(("grpc-timeout", f"{min(max(round(timeout_s * 1000), 1), _MAX_TIMEOUT_MS)}m"))
         headers += [("te", "trailers"), ("content-type", "application/grpc"), *metadata]
-        self._framing.start(headers, _PREFIX.pack(False, len(request)) + request)
+        self._framing.start(headers, body, stays_open=stays_open)
 
     async def read(self, deadline_s: float) -> bytes | None:
         """Returns the next response message, or None when the call has ended without an error."""
@@ -116,7 +141,9 @@ class Connection:
             while (message := self._take_message()) is None and not self._framing.has_ended:
                 await self._exchange(deadline_s)
         except OSError as error:
+            blocking.reraise_if_from_application(error)
             raise self._broken(error) from None
+        self._is_busy = message is not None and self._open_call is None
         if message is None and (failure := self._status()) is not None:
             raise failure
         return message
@@ -161,7 +188,7 @@ class Connection:
         headers = self._framing.headers
         code = headers.get(b"grpc-status", b"")
         if code == b"0":
-            return None
+            return incomplete_response("it ends within a message") if self._framing.body else None
         if not code.isdigit():
             http_status = headers.get(b":status", b"")
             message = f"Received http2 header with status: {http_status.decode(errors='replace')}"
@@ -172,5 +199,6 @@ class Connection:
 
     def _broken(self, error: OSError) -> RaftschedError:
         if isinstance(error, TimeoutError):
-            return DeadlineExceeded("Deadline Exceeded", code=code_pb2.DEADLINE_EXCEEDED)
+            message = NO_RESPONSE_HEADERS if self._open_call and not self._framing.headers else "Deadline Exceeded"
+            return DeadlineExceeded(message, code=code_pb2.DEADLINE_EXCEEDED)
         return Unavailable(f"the connection to {self.address} broke: {error}", code=code_pb2.UNAVAILABLE)

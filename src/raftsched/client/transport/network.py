@@ -42,19 +42,27 @@ CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.enable_retries", 0),
     # A new channel must get a new connection, and a reconnect backoff of its own.
     ("grpc.use_local_subchannel_pool", 1),
+    # Otherwise every new channel would connect to the same IP address of a name, even if that node cannot serve.
+    ("grpc.service_config", '{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}'),
 )
 
 NO_NODE_ADVICE = "check the addresses, that a node runs there, and that both sides use TLS or neither does"
+# The message of a stream's timeout if no node has accepted the stream. Even a slow cluster does that at once.
+NO_RESPONSE_HEADERS = "Deadline Exceeded before the response headers"
 
 # These cases can be distinguished only by the text of gRPC's error message. http2.py uses the same texts.
 _NEVER_SENT = ("failed to connect", "errors resolving", "DNS resolution failed")
-_CUT_OFF = ("RST_STREAM", "Stream removed")
+_CUT_OFF = ("RST_STREAM", "Stream removed", "header with status: 200", "header with status: 5")
 _TOO_LARGE = "status: 413"
 
 
 def was_never_sent(error: RaftschedError) -> bool:
     """Whether the call failed because no connection could be established, so no node has received it."""
     return error.reason == Unavailable.default_reason and error.message.startswith(_NEVER_SENT)
+
+
+def incomplete_response(why: str) -> Unavailable:
+    return Unavailable(f"the response is invalid: {why}", code=code_pb2.UNAVAILABLE)
 
 
 def unreachable_error(addresses: Sequence[str], cause: RaftschedError, credentials: object = None) -> Unavailable:
@@ -91,19 +99,25 @@ def translate_proxy_error(error: RaftschedError) -> RaftschedError:
     return error
 
 
-async def enforce_timeout(call: Awaitable[Response], timeout_s: float) -> Response:
-    """Awaits a gRPC call, and enforces its timeout if gRPC fails to.
+async def enforce_timeout(call: Awaitable[Response], timeout_s: float, *, has_deadline: bool = True) -> Response:
+    """Awaits a gRPC call, and enforces its timeout if gRPC fails to, or if the call has no deadline in gRPC.
 
     gRPC's own timers fire only while its background threads run.
     """
     loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
-    # The grace period starts only when the loop handles the deadline. A loop that was blocked therefore still picks up
-    # a response that has already arrived.
-    timer = loop.call_later(timeout_s, lambda: limit.reschedule(loop.time() + _GRACE_S))
+    due_s = loop.time() + timeout_s
+
+    def expire() -> None:
+        # The grace period starts only when the loop handles the deadline. A loop that was blocked therefore still picks
+        # up a response that has already arrived.
+        limit.reschedule(loop.time() + (_GRACE_S if has_deadline else min(loop.time() - due_s, _GRACE_S)))
+
+    timer = loop.call_at(due_s, expire)
     try:
         async with limit:
             return await call
     except TimeoutError:
-        raise DeadlineExceeded("gRPC did not end the call at its deadline", code=code_pb2.DEADLINE_EXCEEDED) from None
+        message = "gRPC did not end the call at its deadline" if has_deadline else "Deadline Exceeded"
+        raise DeadlineExceeded(message, code=code_pb2.DEADLINE_EXCEEDED) from None
     finally:
         timer.cancel()

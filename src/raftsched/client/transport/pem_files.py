@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftsched import masking
 from raftsched.client.errors import InvalidField
-from raftsched.client.transport import stand_in
+from raftsched.client.transport import blocking, stand_in
 from raftsched.pki import handshake, pem
 
 if TYPE_CHECKING:
@@ -114,6 +114,8 @@ class PemFiles:
             try:
                 contents[part] = pem.read_file(path)
             except pem.UnusableFile as error:
+                if isinstance(error.__context__, OSError):
+                    blocking.reraise_if_from_application(error.__context__)
                 # The message is masked, because the path in it may be a private key that was given in place of its
                 # file.
                 raise InvalidField(masking.mask(str(error)), field=part) from None

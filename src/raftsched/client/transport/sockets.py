@@ -8,21 +8,24 @@ import contextlib
 import math
 import os
 import ssl
+import weakref
 from collections import deque
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
-from google.rpc import code_pb2
 
-from raftsched.client.errors import ClientClosed, DeadlineExceeded, Unavailable, from_status
+from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
 from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import call_any_release
-from raftsched.client.transport.failover import Node, NodePool
+from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
-from raftsched.client.transport.stubs import Metadata, Method, Request, Response, Stubs
+from raftsched.client.transport.network import incomplete_response
+from raftsched.client.transport.resolver import Resolver
+from raftsched.client.transport.slots import Slots
+from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
 from raftsched.client.transport.target import Target
 
 # A node pings a connection that has been silent for 10 s, and closes it if no acknowledgement follows. Nothing reads an
@@ -31,6 +34,11 @@ _MAX_IDLE_S = 10.0
 # The reads of one event loop use at most this many connections at once, and so do its writes. Further calls wait. The
 # limits are separate so that a send never queues behind the polls of those who wait for results.
 _CONNECTIONS_PER_LOOP = 32
+# The same for all threads and greenlets together. They get more, because each of their sends needs its own connection.
+_BLOCKING_CONNECTIONS = 64
+# A call waits for at most this fraction of its timeout. With less time left, it would only time out on its connection.
+_WAIT_FRACTION = 0.8
+_NO_SLOT = "all connections are taken by earlier calls, which are still waiting for the cluster"
 # A large request gets extra time, at this rate.
 _SLOWEST_BYTES_PER_S = 200_000
 # The first attempt gets at most this fraction of the timeout, but no less than `_SHORTEST_ATTEMPT_S`. A timeout of a
@@ -43,7 +51,7 @@ class SocketPool(NodePool):
     """Makes each call on a connection of its own, which later calls reuse. Threads and event loops may share the pool.
 
     There are thus at most as many connections as concurrent calls: one in a process with a single thread. Calls stay
-    with one node until it fails.
+    with one address until it fails. A connection whose node cannot serve is closed, and its IP address is tried last.
 
     Invariant: an open connection is either in `_idle` or used by exactly one call. The pool has no lock, which a fork
     could leave locked; `deque.pop` is atomic. A child discards the connections that it inherits when it finds them.
@@ -51,11 +59,12 @@ class SocketPool(NodePool):
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
-        # Each connection with the time of its last use, oldest first.
-        self._idle: deque[tuple[Connection, float]] = deque()
-        self._stubs = {address: Stubs(_Channel(self, address)) for address in target.addresses}
+        # The stubs of each connection with their channel and the time of its last use, oldest first.
+        self._idle: deque[tuple[Stubs, _Channel, float]] = deque()
+        self._resolvers = {address: Resolver(address) for address in target.addresses}
         # The semaphores for reads and for writes.
-        self._slots = LoopLocal(lambda: [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)])
+        self._loop_slots = LoopLocal(lambda: [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)])
+        self._blocking_slots = [Slots(_BLOCKING_CONNECTIONS) for _ in range(2)]
         self._closed = False
 
     def enter_loop(self) -> None:
@@ -65,14 +74,18 @@ class SocketPool(NodePool):
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float, **options: Any
     ) -> Response:
-        if isinstance(request, Message) and (extra_s := request.ByteSize() // (_SLOWEST_BYTES_PER_S // 10) / 10):
+        if hasattr(request, "ByteSize") and (extra_s := request.ByteSize() // (_SLOWEST_BYTES_PER_S // 10) / 10):
             timeout_s += extra_s
             options["work_s"] = options.get("work_s", 0.0) + extra_s
-        if blocking.is_active():
-            return await super().call(method, request, timeout_s=timeout_s, **options)
         mutates = bool(options.get("mutates") or getattr(request, "request_id", ""))
-        async with self._slot(timeout_s, mutates) as left_s:
-            return await super().call(method, request, timeout_s=left_s, **options)
+        deadline_s = blocking.now_s() + timeout_s
+        if blocking.is_active():
+            with self._blocking_slots[mutates].slot(timeout_s * _WAIT_FRACTION, timeout_s) as has_slot:
+                if not has_slot:
+                    raise DeadlineExceeded(_NO_SLOT)
+                return await super().call(method, request, timeout_s=deadline_s - blocking.now_s(), **options)
+        async with self._loop_slot(timeout_s * _WAIT_FRACTION, mutates):
+            return await super().call(method, request, timeout_s=deadline_s - blocking.now_s(), **options)
 
     async def close(self) -> None:
         """Closes the idle connections, and each other one when its call ends."""
@@ -82,54 +95,35 @@ class SocketPool(NodePool):
     async def disconnect(self) -> None:
         self._close_idle(math.inf)
 
-    async def acquire(self, address: str, timeout_s: float) -> tuple[Connection, float]:
-        """Returns an idle connection to the node, or opens one, and the call's deadline. Raises Unavailable."""
-        deadline_s = blocking.now_s() + timeout_s
-        tls = self.target.tls_context()
-        while (connection := self._newest_idle(address, tls)) is not None:
-            if connection.is_alive():
-                return connection, deadline_s
-            connection.close()
-        return await Connection.open(address, tls, deadline_s)
-
-    def release(self, connection: Connection) -> None:
-        """Takes a connection back after its call, however the call ended."""
-        if connection.is_idle and not self._closed:
-            self._idle.append((connection, blocking.now_s()))
-        else:
-            connection.close()
-
-    def _newest_idle(self, address: str, tls: ssl.SSLContext | None) -> Connection | None:
-        """Removes and returns the newest idle connection with this address and TLS context. Closes all newer ones."""
+    def _newest_idle(self, address: str, tls: ssl.SSLContext | None) -> "tuple[Stubs, _Channel] | None":
+        """Removes and returns the newest live connection with this address and TLS context. Closes all newer ones."""
         self._close_idle(blocking.now_s() - _MAX_IDLE_S)
         with contextlib.suppress(IndexError):
             while True:
-                connection, _ = self._idle.pop()
-                if connection.address == address and connection.tls is tls:
-                    return connection
-                connection.close()
+                stubs, channel, _ = self._idle.pop()
+                if channel.address == address and channel.connection.tls is tls and channel.connection.is_alive():
+                    return stubs, channel
+                channel.connection.close()
         return None
 
     def _close_idle(self, before_s: float) -> None:
         # Another thread may take the oldest connection between the check and `popleft`. Closing the next one is
         # harmless.
         with contextlib.suppress(IndexError):
-            while self._idle[0][1] < before_s:
-                self._idle.popleft()[0].close()
+            while self._idle[0][2] < before_s:
+                self._idle.popleft()[1].connection.close()
 
     @contextlib.asynccontextmanager
-    async def _slot(self, timeout_s: float, mutates: bool) -> AsyncIterator[float]:
-        """Waits until the running event loop may use another connection. Yields the rest of the timeout."""
-        semaphore = self._slots.get()[mutates]
-        began_s, must_wait = blocking.now_s(), semaphore.locked()
+    async def _loop_slot(self, wait_s: float, mutates: bool) -> AsyncIterator[None]:
+        """Waits until the running event loop may use another connection."""
+        semaphore = self._loop_slots.get()[mutates]
         try:
-            async with blocking.timeout(timeout_s if must_wait else math.inf):
+            async with blocking.timeout(wait_s if semaphore.locked() else math.inf):
                 await semaphore.acquire()
         except TimeoutError:
-            message = f"{_CONNECTIONS_PER_LOOP} earlier calls of this event loop are still waiting for the cluster"
-            raise DeadlineExceeded(message) from None
+            raise DeadlineExceeded(_NO_SLOT) from None
         try:
-            yield timeout_s - (blocking.now_s() - began_s) if must_wait else timeout_s
+            yield
         finally:
             semaphore.release()
 
@@ -144,64 +138,90 @@ class SocketPool(NodePool):
         self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
     ) -> Response:
         self.enter_loop()
-        rpc = partial(method(self._stubs[node.address]), metadata=self.target.metadata())
-        return await call_any_release(rpc, request, timeout_s)
+        began_s, tls, resolver = blocking.now_s(), self.target.tls_context(), self._resolvers[node.address]
+        if (idle := self._newest_idle(node.address, tls)) is not None:
+            stubs, channel = idle
+        else:
+            connection, timeout_s = await Connection.open(resolver, tls, timeout_s)
+            stubs = Stubs(channel := _Channel(self, connection))
+        is_healthy = False
+        try:
+            rpc = partial(method(stubs), metadata=self.target.metadata())
+            response = await call_any_release(rpc, request, timeout_s)
+            is_healthy = True
+            return response
+        except RaftschedError as error:
+            is_healthy = not blames_connection(error)
+            if not is_healthy:
+                resolver.failed(channel.connection.endpoint)
+                # Any connection that has not served a call meanwhile may lead to the same node.
+                self._close_idle(began_s)
+            raise
+        finally:
+            if is_healthy and channel.connection.is_idle and not channel.is_streaming and not self._closed:
+                self._idle.append((stubs, channel, blocking.now_s()))
+            elif not (is_healthy and channel.is_streaming):
+                channel.connection.close()
 
 
 class _Channel:
-    """The pool's calls to one node."""
+    """The calls on one connection."""
 
-    def __init__(self, pool: SocketPool, address: str) -> None:
-        self._pool = pool
-        self._address = address
+    def __init__(self, pool: SocketPool, connection: Connection) -> None:
+        self.address = connection.address
+        self.connection = connection
+        # Whether a `_Stream` has taken over the connection, which then never returns to the pool.
+        self.is_streaming = False
+        # A strong reference would form a cycle, and keep the sockets of a discarded pool open.
+        self._pool = weakref.proxy(pool)
 
     def unary(self, path: str, response_type: type[Message]) -> Any:
         async def call(request: Message, *, timeout: float, metadata: Metadata) -> Message:  # noqa: ASYNC109
-            connection, deadline_s = await self._pool.acquire(self._address, timeout)
-            try:
-                connection.start(path, request.SerializeToString(), metadata, timeout)
-                response = await connection.read(deadline_s)
-                # The second read receives the trailers, which have the call's status.
-                if response is None or await connection.read(deadline_s) is not None:
-                    raise Unavailable("the call did not end with exactly one response", code=code_pb2.UNAVAILABLE)
-            finally:
-                self._pool.release(connection)
+            deadline_s = blocking.now_s() + timeout
+            self.connection.start(path, request.SerializeToString(), metadata, timeout)
+            response = await self.connection.read(deadline_s)
+            # The second read receives the trailers, which have the call's status.
+            if response is None or await self.connection.read(deadline_s) is not None:
+                raise incomplete_response("it does not have exactly one message")
             return _parsed(response, response_type)
 
         return call
 
     def streaming(self, path: str, response_type: type[Message]) -> Any:
-        return partial(_Stream, self._pool, self._address, path, response_type)
+        def start(request: Message, *, metadata: Metadata) -> _Stream:
+            self.connection.start(path, request.SerializeToString(), metadata, math.inf)
+            self.is_streaming = True
+            return _Stream(self._pool, self.connection, response_type)
+
+        return start
+
+    async def exchange(
+        self, path: str, request: Message, response_type: type[Parsed], timeout_s: float, metadata: Metadata
+    ) -> Parsed | None:
+        self.connection.start(path, request.SerializeToString(), metadata, math.inf, stays_open=True)
+        response = await self.connection.read(blocking.now_s() + timeout_s)
+        return None if response is None else _parsed(response, response_type)
 
 
 class _Stream:
-    """A call with a stream of responses, which starts at the first `read`."""
+    """A call with a stream of responses, whose request is sent at the first `read`."""
 
-    def __init__(
-        self, pool: SocketPool, address: str, path: str, kind: type[Message], request: Message, *, metadata: Metadata
-    ) -> None:
+    def __init__(self, pool: SocketPool, connection: Connection, kind: type[Message]) -> None:
         self._pool = pool
-        self._address = address
-        self._start = (path, request.SerializeToString(), metadata)
+        self._connection = connection
         self._kind = kind
-        self._connection: Connection | None = None
 
     async def read(self, timeout_s: float) -> Message | None:
         self._pool.enter_loop()
-        deadline_s = blocking.now_s() + timeout_s
-        if self._connection is None:
-            self._connection, deadline_s = await self._pool.acquire(self._address, timeout_s)
-            self._connection.start(*self._start, math.inf)
-        response = await self._connection.read(deadline_s)
+        response = await self._connection.read(blocking.now_s() + timeout_s)
         return None if response is None else _parsed(response, self._kind)
 
     def cancel(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
+        self._connection.close()
 
 
-def _parsed(response: bytes, kind: type[Message]) -> Message:
+def _parsed(response: bytes, kind: type[Parsed]) -> Parsed:
     try:
         return kind.FromString(response)
     except DecodeError:
-        raise from_status(code_pb2.INTERNAL, f"the response is not a {kind.__name__}") from None
+        raise incomplete_response(f"it is not a {kind.__name__}") from None

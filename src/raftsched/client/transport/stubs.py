@@ -55,16 +55,28 @@ Request = TypeVar("Request")
 Response = TypeVar("Response")
 Request_contra = TypeVar("Request_contra", contravariant=True)
 Response_co = TypeVar("Response_co", covariant=True)
+Parsed = TypeVar("Parsed", bound=Message)
 Metadata = tuple[tuple[str, str], ...]
 
 
 class Channel(Protocol):
     """Creates the callables for the methods of one node. Their calls raise RaftschedError."""
 
+    address: str
+
     def unary(self, path: str, response_type: type[Message]) -> "Rpc[Any, Any]": ...
 
     def streaming(self, path: str, response_type: type[Message]) -> Callable[..., "Stream[Any]"]:
         """Returns a callable that takes a request and `metadata`."""
+
+    async def exchange(
+        self, path: str, request: Message, response_type: type[Parsed], timeout_s: float, metadata: Metadata
+    ) -> Parsed | None:
+        """Sends a message on a bidirectional stream, and returns its response.
+
+        The stream stays open for the next exchange with the same path and metadata, so a new token gets a new stream.
+        Returns None if no stream is free, or if the node ends the stream with OK instead of responding.
+        """
 
 
 class Stream(Protocol[Response_co]):
@@ -99,6 +111,7 @@ class Stubs:
         def stub(module: ModuleType) -> Any:
             return _Service(channel, module)
 
+        self.channel = channel
         self.jobs: JobServiceAsyncStub = stub(job_pb2)
         self.executions: ExecutionServiceAsyncStub = stub(execution_pb2)
         self.children: ChildServiceAsyncStub = stub(child_pb2)

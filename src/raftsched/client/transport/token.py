@@ -10,6 +10,7 @@ from pathlib import Path
 
 from raftsched import masking
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated
+from raftsched.client.transport import blocking
 from raftsched.saved_text import token_lines
 
 logger = logging.getLogger(__name__)
@@ -90,6 +91,7 @@ def _read(path: str) -> _Header:
         with Path(os.path.expanduser(path)).open("rb") as file:
             lines = token_lines(file.read(_FILE_MAX_BYTES))
     except OSError as error:
+        blocking.reraise_if_from_application(error)
         # The message omits the path, because it may really be a token that was put into the wrong variable.
         raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
     words = [word for line in lines for word in line.split()]

@@ -24,6 +24,8 @@ from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
 from tests.waiting import DEADLINE_S
 
+pytestmark = pytest.mark.usefixtures("_send_streams")
+
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
 FULL = grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -217,6 +219,7 @@ async def test_nodes_without_the_bulk_method_get_single_calls(monkeypatch: pytes
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
     async with JobsNode() as node, Client([node.address]) as client:
+        node.has_streams = False
         node.script.append(unknown)
         for _ in range(2):
             assert all(isinstance(job, Job) for job in await create(client, "a", "b", "c"))
@@ -229,6 +232,7 @@ async def test_nodes_without_the_bulk_method_get_single_calls(monkeypatch: pytes
 
 async def test_a_rejected_bulk_call_falls_back_to_single_calls() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
+        node.has_streams = False
         node.script.append(refusal(grpc.StatusCode.INTERNAL, "INTERNAL"))
         assert all(isinstance(job, Job) for job in await create(client, "a", "b"))
 

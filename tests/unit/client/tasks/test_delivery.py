@@ -52,7 +52,7 @@ async def test_a_refused_job_costs_no_other_and_a_retryable_one_is_repeated() ->
         node.refusals["a"] = create_error(Code.ALREADY_EXISTS, "NAME_TAKEN")
         node.refusals["b"] = create_error(Code.UNAVAILABLE, "NO_QUORUM")
         assert await deliver(node, "abcd") == (["c", "d", "b"], {"a": NameTaken})
-        assert [len(request.requests) for request in node.requests] == [4, 1]
+        assert [len(getattr(request, "requests", [request])) for request in node.requests] == [4, 1]
 
 
 async def test_a_send_that_needs_a_retry_is_not_overtaken_by_the_next_of_its_key() -> None:

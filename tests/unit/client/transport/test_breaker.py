@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftsched.client import InvalidField, NameTaken, NoQuorum, RaftschedError, Unavailable
+from raftsched.client import InvalidField, NameTaken, NoQuorum, Overloaded, RaftschedError, Unavailable
 from raftsched.client.transport import breaker, failover
 
 REJECTED, PROBE, WHOLE = None, 0.25, 5.0
@@ -74,3 +74,13 @@ def test_an_old_failure_rejects_nothing(send) -> None:
 def test_a_refusal_by_a_node_closes_the_breaker_and_one_by_the_client_does_not(send) -> None:
     assert [send(0, NameTaken(code=6)), send(5, NoQuorum())] == [WHOLE, WHOLE]
     assert [send(12, InvalidField()), send(14, NameTaken(code=6)), send(15)] == [PROBE, PROBE, WHOLE]
+
+
+def test_overload_does_not_open_the_breaker(send) -> None:
+    assert [send(0, Overloaded(code=8)), send(5)] == [WHOLE, WHOLE]
+
+
+@pytest.mark.parametrize(("served_s", "afterwards"), [(0.1, REJECTED), (4, WHOLE)])
+def test_a_failure_does_not_count_while_other_sends_succeed(send, served_s: float, afterwards: float | None) -> None:
+    send(0, NoQuorum(), lambda: send(served_s))
+    assert send(5) == afterwards

@@ -45,6 +45,23 @@ def test_the_error_of_a_signal_handler_ends_a_send(monkeypatch: pytest.MonkeyPat
     assert (raised.value, was_blocking, blocking.is_active()) == (error, [False], False)
 
 
+@pytest.mark.parametrize("step", ["Framing.__init__", "Framing.take_output", "ByteStream.read_arrived"])
+def test_the_timeout_of_a_signal_handler_ends_a_send_between_its_waits(node: str, monkeypatch, step: str) -> None:
+    def expire(*_):
+        monkeypatch.undo()
+        raise TimeoutError("from the handler")
+
+    note = note_at(node)
+    if "__init__" not in step:
+        note.send()
+    monkeypatch.setattr(f"raftsched.client.transport.http2.{step}", lambda *_: signal.raise_signal(signal.SIGUSR2))
+    with contextlib.ExitStack() as stack:
+        stack.callback(signal.signal, signal.SIGUSR2, signal.signal(signal.SIGUSR2, expire))
+        with pytest.raises(TimeoutError, match="from the handler"):
+            note.send()
+    assert note.send().job_id
+
+
 @pytest.mark.parametrize("step", ["codec.Codec", "target.host_and_port"])
 async def test_a_child_sends_although_a_thread_of_its_parent_was_in_its_first_send(tmp_path: Path, step: str) -> None:
     source = f"""

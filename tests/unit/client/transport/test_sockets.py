@@ -37,6 +37,8 @@ from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
 from tests.waiting import DEADLINE_S, eventually
 
+pytestmark = pytest.mark.usefixtures("_send_streams")
+
 Code = grpc.StatusCode
 
 
@@ -97,7 +99,8 @@ async def test_a_send_and_its_result_start_no_thread_and_import_no_grpc(tmp_path
 )
 async def test_errors_equal_those_of_the_grpc_library(send, step) -> None:
     async with JobsNode() as node, Client([node.address]) as client:
-        node.script.extend([step, step])
+        # After an error that names no reason, a send is repeated as a unary call.
+        node.script.extend([step] * 4)
         with pytest.raises(RaftschedError) as expected:
             await client.create("note", request_id="r")
         with pytest.raises(RaftschedError) as raised:
@@ -147,19 +150,19 @@ async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at
         assert "r" not in [request.request_id for request in node.requests]
 
 
-async def test_a_probe_tries_each_node_once(send, monkeypatch) -> None:
+async def test_a_probe_tries_three_connections_to_one_address(send, monkeypatch) -> None:
     for name, value in {"_MAX_PAUSE_S": 0.0, "_MIN_PROBE_S": DEADLINE_S}.items():
         monkeypatch.setattr(f"raftsched.client.transport.breaker.{name}", value)
     refuse = refusal(Code.UNAVAILABLE, "NO_QUORUM")
     async with JobsNode() as node:
         _, note = application(node.address)
         with pytest.MonkeyPatch.context() as patch:
-            node.script.extend([last(refuse, patch), refuse, refuse])
+            node.script.extend([last(refuse, patch), *[refuse] * 4])
             with pytest.raises(NoQuorum):
                 await send(note)
         with pytest.raises(NoQuorum):
             await send(note)
-        assert len(node.requests) == 2
+        assert len(node.requests) == 1 + 3
 
 
 async def test_a_lost_connection_has_an_unknown_outcome_and_a_refused_one_has_not(send, monkeypatch) -> None:
