@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from raftsched.client.calls.long_polls import Key, LongPolls, current_scope
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import DeadlineExceeded, InvalidField, JobFailed, JobNotFound, Unavailable, WaitTimeout
+from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, WaitTimeout
 from raftsched.client.messages.fields import as_span
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
@@ -80,15 +80,8 @@ class WaitCalls(ClientPart):
         return None
 
     async def _long_poll(self, request: WaitForResultsRequest) -> WaitForResultsResponse:
-        """Makes one attempt. `NodePool.call` would occupy a slot, and mistake the wait for a slow response."""
-        pool = self._pool
-        pool.enter_loop()
-        node, timeout_s = pool._pick(), request.timeout.ToMilliseconds() / 1000 + pool._first_attempt_s(math.inf)
-        try:
-            response = await pool._attempt(node, lambda stubs: stubs.executions.WaitForResults, request, timeout_s)
-        except (DeadlineExceeded, Unavailable) as error:
-            node.failed(timed_out=isinstance(error, DeadlineExceeded))
-            raise
+        wait_s = request.timeout.ToMilliseconds() / 1000
+        response = await self._pool.long_poll(lambda stubs: stubs.executions.WaitForResults, request, wait_s)
         self._index = max(self._index, response.index)
         return response
 

@@ -285,6 +285,20 @@ class NodePool(ABC):
                     self._warn(deadline_s - now_s, best_error)
             await blocking.sleep(wait_s)
 
+    async def long_poll(self, method: Method[Request, Response], request: Request, wait_s: float) -> Response:
+        """Makes one attempt at a call whose node may wait for `wait_s`, which does not count as a slow response.
+
+        The pool's limits on connections do not apply, so the caller has to limit the number of these calls.
+        """
+        self.enter_loop()
+        node = self._pick()
+        try:
+            return await self._attempt(node, method, request, wait_s + max(_FIRST_ATTEMPT_S, 2 * self._response_time_s))
+        except RaftschedError as error:
+            if error.retryable and error.status_code != code_pb2.RESOURCE_EXHAUSTED:
+                node.failed(timed_out=error.status_code == code_pb2.DEADLINE_EXCEEDED)
+            raise
+
     def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
         return _FIRST_ATTEMPT_S
 
