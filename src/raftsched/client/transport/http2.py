@@ -38,7 +38,7 @@ _CODE_OF_HTTP_STATUS = {
     b"401": code_pb2.UNAUTHENTICATED,
     b"403": code_pb2.PERMISSION_DENIED,
     b"404": code_pb2.UNIMPLEMENTED,
-    **dict.fromkeys((b"429", b"502", b"503", b"504"), code_pb2.UNAVAILABLE),
+    **dict.fromkeys((b"200", b"429", b"502", b"503", b"504"), code_pb2.UNAVAILABLE),
 }
 
 
@@ -167,10 +167,14 @@ class Connection:
         await self._stream.write(self._framing.take_output(), deadline_s)
         self._framing.receive(await self._stream.read(deadline_s))
 
+    def _is_page(self) -> bool:
+        """Whether the response is a proxy's own page."""
+        headers = self._framing.headers
+        return headers.get(b":status", b"200") != b"200" or headers.get(b"content-type", b"").startswith(b"text/")
+
     def _take_message(self) -> bytes | None:
         body = self._framing.body
-        if self._framing.headers.get(b":status", b"200") != b"200":
-            # The body is a proxy's error page.
+        if self._is_page():
             body.clear()
         if len(body) < _PREFIX.size:
             return None
@@ -190,8 +194,10 @@ class Connection:
         if code == b"0":
             return incomplete_response("it ends within a message") if self._framing.body else None
         if not code.isdigit():
+            if not self._is_page():
+                return incomplete_response("it has no gRPC status")
             http_status = headers.get(b":status", b"")
-            message = f"Received http2 header with status: {http_status.decode(errors='replace')}"
+            message = f"a proxy or web server sent a page with the HTTP status: {http_status.decode(errors='replace')}"
             return translate_proxy_error(from_status(_CODE_OF_HTTP_STATUS.get(http_status, code_pb2.UNKNOWN), message))
         # Binary headers are base64, with or without padding.
         details = base64.b64decode(headers.get(b"grpc-status-details-bin", b"") + b"==")
