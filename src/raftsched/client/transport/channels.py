@@ -38,6 +38,7 @@ _REPLACE_AFTER_S = 1.0
 _MAX_EXCHANGES = 32
 # A connection's streams end after this time without an exchange. Until then, they have tasks on the event loop.
 _STREAMS_IDLE_S = 5.0
+_FLUSH_TRIPS = 8
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext | None) -> grpc.aio.Channel:
@@ -93,6 +94,8 @@ class _Channel:
             return None
         if self._expiry is None:
             self._expiry = asyncio.create_task(self._expire_streams(), context=contextvars.Context())
+            # A program may close its event loop without closing its client, and gets no warning for that.
+            self._expiry._log_destroy_pending = False  # type: ignore[attr-defined]
         call = self._take_idle((path, metadata))
         if is_new := call is None:
             call = self._channel.stream_stream(path, **_codecs(response_type))(metadata=metadata)
@@ -119,6 +122,8 @@ class _Channel:
         except grpc.aio.AioRpcError as failure:
             error = translate_proxy_error(from_rpc(failure))
         except DeadlineExceeded as late:
+            # Behind a proxy, the other streams may lead to the same node even if the connection works.
+            self._take_idle(None)
             error = DeadlineExceeded(NO_RESPONSE_HEADERS if awaits_headers else late.message, code=late.status_code)
         finally:
             self._exchanges -= 1
@@ -154,10 +159,11 @@ class _Channel:
         except asyncio.CancelledError:
             self._take_idle(None)
             # gRPC reports the end of each stream to this event loop, and logs an error if the loop is closed by then.
-            # This wait ends at once, but its event queues behind those reports.
+            # It has no way to await that. Each of these waits is one trip through the queue that carries the reports.
             with contextlib.suppress(grpc.aio.UsageError, TimeoutError):
                 async with asyncio.timeout(_REPLACE_AFTER_S):
-                    await self._channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
+                    for _ in range(_FLUSH_TRIPS):
+                        await self._channel.wait_for_state_change(grpc.ChannelConnectivity.SHUTDOWN)
         else:
             self._take_idle(None)
         self._expiry = None

@@ -132,7 +132,8 @@ async def test_only_creates_with_a_retryable_error_are_retried() -> None:
         assert all(isinstance(job, Job) for job in jobs)
         requests = [*first.requests, *second.requests]
         assert sorted(names_of(request) for request in requests) == [["a", "b", "c"], ["b"], ["b"]]
-        assert {one.request_id for request in requests for one in request.requests if one.job.name == "b"} == {"key-b"}
+        creates = [one for request in requests for one in getattr(request, "requests", [request])]
+        assert {one.request_id for one in creates if one.job.name == "b"} == {"key-b"}
 
 
 async def test_a_bulk_call_fails_over_to_the_next_node() -> None:
