@@ -3101,10 +3101,12 @@ type WaitForResultsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A job stands for its newest execution, or for its first if it has not fired yet.
 	JobIds []uint64 `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
-	// The two lists have 1–1,000 ids together.
+	// The three lists have 1–1,000 items together.
 	ExecutionIds []uint64 `protobuf:"varint,2,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// Up to 25 s. When unset, the call returns at once.
-	Timeout       *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	Timeout *durationpb.Duration `protobuf:"bytes,3,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// Each name stands for the id of its current job. An unknown name fails the call.
+	JobNames      []*JobName `protobuf:"bytes,4,rep,name=job_names,json=jobNames,proto3" json:"job_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3156,6 +3158,13 @@ func (x *WaitForResultsRequest) GetExecutionIds() []uint64 {
 func (x *WaitForResultsRequest) GetTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.Timeout
+	}
+	return nil
+}
+
+func (x *WaitForResultsRequest) GetJobNames() []*JobName {
+	if x != nil {
+		return x.JobNames
 	}
 	return nil
 }
@@ -3566,11 +3575,12 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x11GetResultResponse\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x128\n" +
-	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"\x8a\x01\n" +
+	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\"\xbe\x01\n" +
 	"\x15WaitForResultsRequest\x12\x17\n" +
 	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12#\n" +
 	"\rexecution_ids\x18\x02 \x03(\x04R\fexecutionIds\x123\n" +
-	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"g\n" +
+	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x122\n" +
+	"\tjob_names\x18\x04 \x03(\v2\x15.raftsched.v1.JobNameR\bjobNames\"g\n" +
 	"\x16WaitForResultsResponse\x127\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.AwaitedResultR\boutcomes\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"\xcf\x01\n" +
@@ -3772,39 +3782,40 @@ var file_raftsched_v1_execution_proto_depIdxs = []int32{
 	46, // 63: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
 	4,  // 64: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
 	49, // 65: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	41, // 66: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 67: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	10, // 68: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	12, // 69: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	15, // 70: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	28, // 71: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	31, // 72: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	33, // 73: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	35, // 74: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	37, // 75: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	39, // 76: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	18, // 77: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	22, // 78: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	24, // 79: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	26, // 80: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	11, // 81: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	13, // 82: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	16, // 83: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	30, // 84: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	32, // 85: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	34, // 86: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	36, // 87: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	38, // 88: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	40, // 89: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	19, // 90: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	23, // 91: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	25, // 92: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	27, // 93: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	81, // [81:94] is the sub-list for method output_type
-	68, // [68:81] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	48, // 66: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	41, // 67: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 68: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	10, // 69: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	12, // 70: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	15, // 71: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	28, // 72: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	31, // 73: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	33, // 74: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	35, // 75: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	37, // 76: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	39, // 77: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	18, // 78: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	22, // 79: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	24, // 80: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	26, // 81: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	11, // 82: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	13, // 83: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	16, // 84: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	30, // 85: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	32, // 86: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	34, // 87: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	36, // 88: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	38, // 89: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	40, // 90: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	19, // 91: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	23, // 92: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	25, // 93: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	27, // 94: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	82, // [82:95] is the sub-list for method output_type
+	69, // [69:82] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }

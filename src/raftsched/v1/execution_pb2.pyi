@@ -588,14 +588,16 @@ class GetResultResponse(_message.Message):
     def __init__(self, result: _Optional[bytes] = ..., index: _Optional[int] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...
 
 class WaitForResultsRequest(_message.Message):
-    __slots__ = ("job_ids", "execution_ids", "timeout")
+    __slots__ = ("job_ids", "execution_ids", "timeout", "job_names")
     JOB_IDS_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAMES_FIELD_NUMBER: _ClassVar[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     timeout: _duration_pb2.Duration
-    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., execution_ids: _Optional[_Iterable[int]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    job_names: _containers.RepeatedCompositeFieldContainer[_job_pb2.JobName]
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., execution_ids: _Optional[_Iterable[int]] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., job_names: _Optional[_Iterable[_Union[_job_pb2.JobName, _Mapping]]] = ...) -> None: ...
 
 class WaitForResultsResponse(_message.Message):
     __slots__ = ("outcomes", "index")

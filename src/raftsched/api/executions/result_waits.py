@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.validate import check_id, duration_ms
 from raftsched.api.core_gate import ENDS_STREAMS, RESPONSE_MARGIN_S, CoreGate
+from raftsched.api.jobs.names import checked_name, id_of
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NoQuorum, TooManyRequests
 from raftsched.state.memory.feed import Change
@@ -42,9 +43,9 @@ IGNORED_EVENTS = (
 class _Wait:
     """One call. A *key* is an execution's id, or the negated id of a job."""
 
-    def __init__(self, request: WaitForResultsRequest) -> None:
+    def __init__(self, jobs: Iterable[int], executions: Iterable[int]) -> None:
         # The awaited execution of each key. A job has 0 until it is seen with an execution, and then keeps that one.
-        self.executions = {-job: 0 for job in request.job_ids} | {one: one for one in request.execution_ids}
+        self.executions = {-job: 0 for job in jobs} | {one: one for one in executions}
         # The keys to read again, once the store has committed `index`.
         self.stale, self.index = set[int](), 0
         self.woken = asyncio.Event()
@@ -91,7 +92,10 @@ class ResultWaits:
     async def serve(self, request: WaitForResultsRequest, context: RpcContext) -> WaitForResultsResponse:
         self._loop = asyncio.get_running_loop()
         deadline_s = self._loop.time() + _checked_timeout_s(request, context)
-        with self._registered(_Wait(request)) as wait:
+        jobs = [*request.job_ids]
+        if names := [checked_name(name, f"job_names[{at}]") for at, name in enumerate(request.job_names)]:
+            jobs += await self._gate.read(lambda view: [id_of(view, *name) for name in names], _CURRENT, context)
+        with self._registered(_Wait(jobs, request.execution_ids)) as wait:
             # The read covers every entry whose events came before the registration.
             await self._gate.wait_readable(_CURRENT, context)
             stale = set(wait.executions)
@@ -187,8 +191,8 @@ def _keys_in(changes: Sequence[Change]) -> list[int]:
 
 def _checked_timeout_s(request: WaitForResultsRequest, context: RpcContext) -> float:
     """Checks the request, and returns how long the call may wait. Raises InvalidField."""
-    if not 0 < len(request.job_ids) + len(request.execution_ids) <= MAX_IDS:
-        raise InvalidField(f"give 1–{MAX_IDS:,} ids in job_ids and execution_ids together", field="job_ids")
+    if not 0 < len(request.job_ids) + len(request.job_names) + len(request.execution_ids) <= MAX_IDS:
+        raise InvalidField(f"give 1–{MAX_IDS:,} jobs and executions in all", field="job_ids")
     check_id(min(request.job_ids, default=1), "job_ids")
     check_id(min(request.execution_ids, default=1), "execution_ids")
     timeout_s = duration_ms(request.timeout, "timeout", low_ms=0, high_ms=MAX_TIMEOUT_MS) / 1000

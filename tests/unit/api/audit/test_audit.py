@@ -37,7 +37,7 @@ from tests.unit.raft.callers import make_certificate
 HOUR = timedelta(hours=1)
 START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
-READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Backup")
+READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup")
 # Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
 UNAUDITED |= {"SpawnChildren", "CheckWait", "CancelChildren"}

@@ -31,7 +31,7 @@ class Waits:
     def __init__(self) -> None:
         self.reads: list[set[int]] = []
 
-    async def begin(self, api: Api, token: str = "", **ids: list[int]) -> Any:
+    async def begin(self, api: Api, token: str = "", **ids: list[Any]) -> Any:
         before = len(self.reads)
         request = WaitForResultsRequest(timeout=LONG, **ids)
         call = api.executions.WaitForResults(request, metadata=bearer(token) if token else ())
@@ -168,3 +168,13 @@ async def test_roles_that_are_enforced_during_the_wait_apply_to_it(api: Api, sdk
     await sdk.set_access_mode(AccessMode.ENFORCE)
     run_all(api, 1)
     assert await refusal(call) == "UNAUTHENTICATED"
+
+
+async def test_a_name_is_looked_up_in_the_callers_namespace(tmp_path: Path, waits: Waits) -> None:
+    async with two_teams(tmp_path) as teams:
+        token, job = await teams.token(Role.VIEWER), teams.ids["shop"]["job"]
+        call = await waits.begin(teams.api, token, job_names=[{"name": "shop-job"}])
+        await teams.admin.cancel(job)
+        assert [*(await call).outcomes] == [AwaitedResult(job_id=job, ended=True)]
+        other = WaitForResultsRequest(job_names=[{"namespace": "bank", "name": "bank-job"}])
+        assert await refusal(teams.api.executions.WaitForResults(other, metadata=bearer(token))) == "PERMISSION_DENIED"
