@@ -49,3 +49,9 @@ async def test_a_silent_connection_is_replaced_within_the_session(worker: list[s
 def test_a_name_is_followed_to_its_new_address(sdk: list[str], role: str, tmp_path: Path) -> None:
     done = move_name(role, sdk, tmp_path)
     assert done.returncode == 0, done.stderr
+
+
+@rule("C22")
+def test_a_new_connection_takes_another_address_of_the_name(sdk: list[str], tmp_path: Path) -> None:
+    done = move_name("two addresses", sdk, tmp_path)
+    assert done.returncode == 0, done.stderr

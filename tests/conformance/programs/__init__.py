@@ -92,6 +92,8 @@ An action of `flow` has "do", "name" and the fields below. With "catch", the scr
 * `PROGRAM misspell job|client|worker` passes the unknown option `colour` to a create of "echo", to a new client or to
   a new worker, and prints `accepted` if nothing is thrown. Go lacks this command: the suite asks its compiler instead.
 
+With the variable AS_TASK, `create` and `calls` in Python use the client through which tasks send their jobs.
+
 ## Values
 
 A "value" above and below is a JSON notation. The program converts it to and from the native type of its kind.

@@ -29,6 +29,7 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
+from raftsched.client.threadless import ThreadlessClient
 
 QUEUE = os.environ.get("QUEUE", "conformance")
 HANDLERS = {}
@@ -353,8 +354,13 @@ def worker(*_unused: str) -> None:
     app.run()
 
 
+def new_client(timeout_ms: str) -> SyncClient:
+    client = SyncClient(timeout_s=int(timeout_ms) / 1000)
+    return ThreadlessClient.like(client) if "AS_TASK" in os.environ else client
+
+
 def create(name: str, timeout_ms: str) -> None:
-    with SyncClient(timeout_s=int(timeout_ms) / 1000) as client:
+    with new_client(timeout_ms) as client:
         job = client.create("echo", name=name, cron="0 0 1 1 *")
         say(job.id, client.get(job.id).name)
 
@@ -371,7 +377,7 @@ def list_jobs() -> None:
 
 
 def calls(timeout_ms: str) -> None:
-    with SyncClient(timeout_s=int(timeout_ms) / 1000) as client:
+    with new_client(timeout_ms) as client:
         for order in map(json.loads, sys.stdin):
             try:
                 if "send" in order:
