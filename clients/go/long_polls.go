@@ -75,16 +75,14 @@ func (p *longPolls) wait(ctx context.Context, client *Client, key awaited, began
 
 // startCalls needs the lock.
 func (p *longPolls) startCalls(client *Client) {
-	for len(p.idle) > 0 {
+	// No call begins during a short one, whose waiters would otherwise never get into a long call.
+	for len(p.idle) > 0 && !p.hasShortCall {
 		size := min(max(p.waiters/fullPolls, usualPollIDs), maxPollIDs)
 		isShort := p.longCalls >= sparePolls+p.waiters/size
-		switch {
-		case !isShort:
-			p.longCalls++
-		case p.hasShortCall:
-			return
-		default:
+		if isShort {
 			p.hasShortCall, size = true, maxPollIDs
+		} else {
+			p.longCalls++
 		}
 		size = min(size, len(p.idle))
 		go p.call(client, slices.Clone(p.idle[:size]), isShort)

@@ -78,10 +78,10 @@ export class LongPolls {
 
   #startCalls(): void {
     const size = Math.min(Math.max(Math.floor(this.#waiters / FULL_CALLS), USUAL_IDS), MAX_IDS);
-    while (this.#idle.size) {
+    // No call begins during a short one, whose waiters would otherwise never get into a long call.
+    while (this.#idle.size && !this.#calls.short) {
       if (this.#calls.long < SPARE_CALLS + Math.floor(this.#waiters / size)) void this.#call("long", size);
-      else if (!this.#calls.short) void this.#call("short", MAX_IDS);
-      else return;
+      else void this.#call("short", MAX_IDS);
     }
   }
 

@@ -143,11 +143,9 @@ class LongPolls:
 
     def _assign_calls(self) -> None:
         size = min(max(len(self._callers) // _FULL_CALLS, _USUAL_IDS), _MAX_IDS)
-        while self._idle:
-            has_short = any(call.is_short for call in self._calls)
-            is_short = len(self._calls) - has_short >= _SPARE_CALLS + len(self._callers) // size
-            if is_short and has_short:
-                return
+        # No call begins during a short one, whose waiters would otherwise never get into a long call.
+        while self._idle and not any(call.is_short for call in self._calls):
+            is_short = len(self._calls) >= _SPARE_CALLS + len(self._callers) // size
             self._calls.append(call := _Call([*islice(self._idle, _MAX_IDS if is_short else size)], is_short))
             for waiter in call.waiters:
                 waiter.call = call

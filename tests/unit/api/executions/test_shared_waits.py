@@ -53,6 +53,15 @@ async def test_many_waiters_share_few_calls_and_do_not_delay_a_newcomer(
         assert await waiting == [b""] * 200
 
 
+async def test_the_waiters_of_a_short_call_move_into_the_next_long_one(api: Api, sdk: Client, monkeypatch) -> None:
+    monkeypatch.setattr(long_polls, "_SPARE_CALLS", 1)
+    monkeypatch.setattr(long_polls, "MIN_LONG_S", 0.2)
+    waiting = asyncio.gather(*map(sdk.wait_result, await sdk.create_many([JobSpec("h", delay=60)] * 3)))
+    await eventually(lambda: calls_at(api) == [{1, 2, 3}])
+    run_all(api, 60)
+    assert await waiting == [b""] * 3
+
+
 async def test_another_waiter_takes_over_the_call_of_a_cancelled_one(api: Api, sdk: Client, monkeypatch) -> None:
     monkeypatch.setattr(long_polls, "_SPARE_CALLS", 0)
     jobs = await sdk.create_many([JobSpec("h", delay=60)] * 3)
