@@ -46,7 +46,7 @@ export class Connection {
   }
 
   /** Waits until connecting has succeeded or failed. Returns false if the attempt ends first. */
-  async settle({ deadlineMs, signal }: Attempt): Promise<boolean> {
+  async waitForSetup({ deadlineMs, signal }: Attempt): Promise<boolean> {
     const channel = this.channel.getChannel();
     while ([connectivityState.IDLE, connectivityState.CONNECTING].includes(this.#connect())) {
       this.#change ??= new Promise((resolve) =>

@@ -72,7 +72,7 @@ export class SendPool {
       let stream = this.#takeIdle(connection.dialer.token());
       const isNew = !stream;
       if (!stream) {
-        if (!(await connection.settle(attempt))) {
+        if (!(await connection.waitForSetup(attempt))) {
           return networkError(status.DEADLINE_EXCEEDED, "No connection established in time");
         }
         const isFull = this.#busy + this.#idle.length >= MAX_STREAMS;
