@@ -49,6 +49,7 @@ KEPT = (
     r'APPLICATION_FOLDER|"folder"|damaged(-|\.txt)',
     # Terms and names of other projects.
     r"[cC]ertificate[ -]authorit|AuthorityKeyIdentifier|(default|raw)_authority|:authority|\.tell\(|allSettled",
+    r"getDefaultAuthority",
     # Any other line of code, if it ends in this comment.
     r"^.*(#|//) released name.*",
 )
