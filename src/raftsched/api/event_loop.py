@@ -1,17 +1,19 @@
-"""The node's event loop, which takes gRPC's finished operations in batches.
+"""The node's event loop: uvloop, made to take gRPC's finished operations in batches.
 
 grpc.aio queues each finished read or write, and wakes the loop with one byte on a socket. Its callback handles the
 whole queue, but reads only one byte. So the loop runs once for every operation. Worse, the socket is full after a few
 hundred bytes, and messages then wait inside gRPC for seconds while the loop looks idle.
 """
 
-import asyncio
 import socket
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 import grpc
+import uvloop
+
+from raftsched.api.grpc_threads import GrpcThreads
 
 # The newest grpcio whose callback is known to handle the whole queue (`_handle_events` in completion_queue.pyx.pxi).
 # With a later one, the loop is an ordinary one.
@@ -20,19 +22,20 @@ _CALLBACK = "PollerCompletionQueue._handle_events"
 _MOST_WAKEUPS = 4_096
 
 
-class NodeEventLoop(asyncio.SelectorEventLoop):
+class NodeEventLoop(uvloop.Loop):
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:  # type: ignore[override]
         name = getattr(getattr(callback, "func", None), "__qualname__", "")
         if name == _CALLBACK and tuple(map(int, grpc.__version__.split(".")[:2])) <= NEWEST_KNOWN_GRPC:
-            super().add_reader(fd, _handle_all, fd, callback)
+            super().add_reader(fd, _handle_all, fd, callback, GrpcThreads())
         else:
             super().add_reader(fd, callback, *args)
 
 
-def _handle_all(wakeups: socket.socket, handle_events: Callable[[], None]) -> None:
+def _handle_all(wakeups: socket.socket, handle_events: Callable[[], None], threads: GrpcThreads) -> None:
     # gRPC queues an operation before it writes its byte, so none is left without a wake-up. The last byte stays for the
     # callback, because some versions fail without one.
     with suppress(BlockingIOError):
         if (surplus := len(wakeups.recv(_MOST_WAKEUPS, socket.MSG_PEEK)) - 1) > 0:
             wakeups.recv(surplus)
+        threads.count(surplus + 1)
     handle_events()

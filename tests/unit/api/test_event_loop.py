@@ -1,11 +1,13 @@
 """The node's event loop takes gRPC's finished operations in batches, and misses none."""
 
 import asyncio
+import os
+import threading
 from unittest import mock
 
 import grpc
 
-from raftsched.api import event_loop
+from raftsched.api import event_loop, grpc_threads
 
 CALLS = 500
 
@@ -35,3 +37,15 @@ def test_the_loop_recognizes_the_installed_grpcio_and_completes_every_call() -> 
     ):
         assert runner.run(echo_all()) == [b"%d" % number for number in range(CALLS)]
     assert handle_all.called
+
+
+async def test_only_a_busy_loop_makes_grpcs_threads_wait_for_their_turn() -> None:
+    def policy_after(operations: int) -> set[int]:
+        threads._since_s -= 1
+        threads.count(operations)
+        return {os.sched_getscheduler(one.native_id or 0) for one in threading.enumerate() if "_poll_w" in one.name}
+
+    async with grpc.aio.insecure_channel("127.0.0.1:1"):
+        threads = grpc_threads.GrpcThreads()
+        assert [policy_after(1_000_000), policy_after(1)] == [{os.SCHED_BATCH}, {os.SCHED_OTHER}]
+        assert os.sched_getscheduler(0) == os.SCHED_OTHER
