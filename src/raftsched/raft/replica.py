@@ -47,7 +47,7 @@ class Replica:
     """The entry point of this package. It owns the other parts, and routes messages and ticks to them.
 
     Every method is called on the core thread. None waits for the network. They wait for the disk only to commit the
-    state, install a snapshot, read uncached entries, or flush a follower's log while flushes are quick.
+    state, install a snapshot, read uncached entries, or flush the log while flushes are quick (node/core.py).
 
     Invariant: entries are applied in order, and only once they are both committed and on this node's disk. So after a
     crash the state is never ahead of the log, unless a snapshot was being installed.
@@ -427,7 +427,8 @@ class Replica:
         self._changes.finish(now_s)
         self._transport.flush()
         # A preemption may have consumed a wake-up that was meant for the next tick.
-        return 0.0 if has_committed or not is_idle or self._has_preempted else self._seconds_to_wait()
+        may_send = has_committed and (self._progress or self._queue or self._reads.barriers)
+        return 0.0 if may_send or not is_idle or self._has_preempted else self._seconds_to_wait()
 
     def _replicate(self, now_s: float) -> bool:
         """Does the part of a tick that does not touch the state. Returns whether its flush has committed an entry."""
