@@ -27,7 +27,7 @@ from raftsched.model.errors import (
     RaftschedError,
     ReadTimeout,
 )
-from raftsched.state.results import Rejected, Result
+from raftsched.state.results import CreatedEach, Rejected, Result
 from raftsched.state.rules.requests.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
@@ -119,6 +119,19 @@ class CoreGate:
         results = await self._core.submit_many(commands, remaining_s(context), read)
         self._advance_response_index([result for result, _ in results])
         return results
+
+    async def submit_creates(
+        self, command: command_pb2.Command, read: Callable[[View, Result], T], timeout_s: float
+    ) -> tuple[Result, T | None]:
+        """Like `submit_many`, for one CreateMany, whose requests come from several calls and have their callers."""
+        self._refuse_if_unhealthy()
+        ((result, found),) = await self._core.submit_many([command], timeout_s, read)
+        self._advance_response_index(result.results if isinstance(result, CreatedEach) else [result])
+        return result, found
+
+    def may_refuse(self) -> bool:
+        """Whether `refusals` may refuse a create now."""
+        return self._core.machine.level < levels.LEVEL_5 or self._core.refusal_of_work() is not None
 
     async def _submit(
         self,

@@ -7,6 +7,7 @@ executions.
 
 import math
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -148,6 +149,10 @@ class LeasePlanner:
     def stream_count(self) -> int:
         return len(self._streams)
 
+    @property
+    def may_have_work(self) -> bool:
+        return bool(self._to_fire or self._awake_groups())
+
     def worker_slots(self) -> report_pb2.WorkerSlots:
         """Returns what the streams' credit has shown about the size of their workers."""
         streams = sorted(self._streams.values(), key=attrgetter("most_free"))
@@ -201,23 +206,29 @@ class LeasePlanner:
         """Ends all leasing, when the node begins to drain."""
         self._is_stopped = True
 
-    def expect(self, create: command_pb2.CreateJobs) -> None:
-        """Lets the next round fire and lease the one job of a create that precedes it, if that job is due.
+    def expect(self, creates: command_pb2.CreateMany) -> None:
+        """Lets the next round fire and lease the due jobs of the creates that precede it.
 
-        The job then starts after one log entry instead of three. If it is not created after all, the extra commands are
-        harmless.
+        Such a job then starts after one log entry instead of three. If it is not created after all, the extra commands
+        are harmless.
         """
-        if (job := create.jobs[0]).schedule or job.upstreams or job.due_ms > self._clock.wall_ms():
-            return
-        profile = command_pb2.Profile.FromString(create.profiles[0])
-        if self._machine.ready_by_queue.get(profile.queue, 0) >= READY_ENOUGH:
-            return
-        self._to_fire += 1
-        groups = self._groups.get(profile.queue, {}).values()
-        if able := [one for one in groups if one.available and one.handlers.takes(profile.handler, profile.namespace)]:
-            group = min(able, key=attrgetter("served_s"))
-            group.expected += 1
-            self._awake[group] = None
+        now_ms = self._clock.wall_ms()
+        due = [
+            one
+            for one in creates.requests[:]
+            if not (one.schedule or (job := one.job).upstreams or job.due_ms > now_ms)
+        ]
+        profiles = [command_pb2.Profile.FromString(one.profile) for one in due]
+        kinds = Counter([(one.queue, one.handler, one.namespace) for one in profiles])
+        for (queue, handler, namespace), count in kinds.items():
+            if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH:
+                continue
+            self._to_fire += count
+            groups = self._groups.get(queue, {}).values()
+            if able := [one for one in groups if one.available and one.handlers.takes(handler, namespace)]:
+                group = min(able, key=attrgetter("served_s"))
+                group.expected += count
+                self._awake[group] = None
 
     def has_backlog(self) -> bool:
         """Whether executions are left that the streams of the latest leases could have run."""

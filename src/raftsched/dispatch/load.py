@@ -1,5 +1,6 @@
 """Measures how busy a node is with its workers, and derives from that how often they should send messages."""
 
+import math
 from collections import OrderedDict, deque
 
 # Each busy stream lengthens the exchange interval by this much. So a node gets about the same number of messages a
@@ -9,6 +10,9 @@ LONGEST_INTERVAL_S = 2.0
 # Delays stretch the interval further. It doubles at this delay, by a moving average with this weight.
 _DOUBLING_S = 0.3
 _ROUND_WEIGHT = 0.2
+# Single creates need the event loop too. Without a backlog, this many a second double the interval, up to the longest.
+_DOUBLING_CREATES_PER_S = 300
+LONGEST_FOR_CREATES_S = 0.4
 # This many streams are served without any pacing.
 FEW_STREAMS = 8
 # Workers without exchanges know no interval, and send several messages for each execution. They are paced by their
@@ -48,6 +52,8 @@ class Load:
         self.loop_lag_s = 0.0
         # The moving average of the delay, without the lease waits of workers that use no exchanges.
         self._mean_delay_s = 0.0
+        # The moving average of creates a second, over about one second, and its time.
+        self._creates_per_s, self._counted_s = 0.0, -math.inf
         # When each busy stream was last active, by its id, oldest first.
         self._busy_s: OrderedDict[int, float] = OrderedDict()
         # (end, delay) of those recent rounds whose delay no later round has reached. So the first has the longest.
@@ -60,11 +66,19 @@ class Load:
         self._busy_s[stream_id] = now_s
         self._busy_s.move_to_end(stream_id)
 
+    def note_creates(self, count: int, now_s: float) -> None:
+        self._creates_per_s = self._creates_per_s * math.exp(self._counted_s - now_s) + count
+        self._counted_s = now_s
+
     def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
         stretch = 1 + self._mean_delay_s / _DOUBLING_S
         interval_s = (len(self._busy_s) - FEW_STREAMS) * INTERVAL_PER_STREAM_S * stretch
+        self.note_creates(0, now_s)
+        if not has_backlog:
+            shared_s = interval_s * (1 + self._creates_per_s / _DOUBLING_CREATES_PER_S)
+            interval_s = max(interval_s, min(shared_s, LONGEST_FOR_CREATES_S))
         # An interval of 0 invites workers to spread their credit over all nodes, which suits only lone jobs.
         self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))
 

@@ -3,16 +3,18 @@
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import islice
 
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.worker_messages import COMPLETED_AT_ONCE, FAILED_AT_ONCE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BATCH_MAX_BYTES, DEDUP_BULK_MAX_REQUESTS
-from raftsched.state.commands.create_many import MAX_REQUESTS
+from raftsched.state.commands.create_many import MAX_REQUESTS, request_of
 from raftsched.state.commands.keep_notes import MAX_NOTES
 from raftsched.state.results import Acknowledged, CreatedEach, KeysChanged, Rejected, Result
 from raftsched.store.id_columns import unpack_ids
+from raftsched.store.keys import ID_BYTES
 
 # The operations that wait for a round, each with the most that one command may carry, in the order of a round. That
 # order is the life of a lease, so no command overtakes one that it depends on. For example, a heartbeat no longer lists
@@ -27,10 +29,12 @@ MERGED_AT_ONCE = {
     "renew": 500,
     "close_session": 1,
     # This is more than admission control lets in, so the sends of one call share a command, which keeps their order.
-    "create_jobs": MAX_REQUESTS,
+    "create_many": MAX_REQUESTS,
 }
 MAX_MERGED_BYTES = 1 << 20
 _MAX_MERGED_CREATES_BYTES = BATCH_MAX_BYTES // 2
+# Storing a new schedule costs as much as this many jobs.
+_SCHEDULE_OPS = 4
 
 
 def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[Proposal], None]) -> Iterator[Proposal]:
@@ -48,23 +52,26 @@ def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[
             if len(part) == 1:
                 yield part[0]
             else:
-                command = _joined(operation, part, serialized)
+                # Parsing concatenated messages merges them, which appends their repeated fields.
+                command = command_pb2.Command.FromString(b"".join(serialized))
                 yield Proposal(command, sum(one.ops for one in part), partial(_divide, part, propose_alone))
 
 
-def _joined(operation: str, proposals: Sequence[Proposal], serialized: Sequence[bytes]) -> command_pb2.Command:
-    if operation != "create_jobs":
-        # Parsing concatenated messages merges them, which appends their repeated fields.
-        return command_pb2.Command.FromString(b"".join(serialized))
-    joined = command_pb2.Command()
-    for command, _, _ in proposals:
-        joined.create_many.requests.add(create=command.create_jobs, trace=command.trace, audit=command.audit)
-    return joined
+def as_create_many(single: Proposal) -> Proposal:
+    """Returns the form in which a CreateJobs that `is_single` can be merged."""
+
+    def on_result(result: Result) -> None:
+        single.on_result(result.results[0] if isinstance(result, CreatedEach) else result)
+
+    command = command_pb2.Command()
+    command.create_many.requests.append(request := request_of(single.command))
+    extra_ops = _SCHEDULE_OPS * bool(request.schedule) + len(request.job.upstreams) // ID_BYTES
+    return Proposal(command, single.ops + extra_ops, on_result)
 
 
 def _within_bounds(proposals: Sequence[Proposal], operation: str) -> Iterator[tuple[list[Proposal], list[bytes]]]:
     most_ops = MERGED_AT_ONCE[operation]
-    most_bytes = _MAX_MERGED_CREATES_BYTES if operation == "create_jobs" else MAX_MERGED_BYTES
+    most_bytes = _MAX_MERGED_CREATES_BYTES if operation == "create_many" else MAX_MERGED_BYTES
     part: list[Proposal] = []
     serialized: list[bytes] = []
     ops = size_bytes = 0
@@ -95,8 +102,9 @@ def _divide(originals: Sequence[Proposal], propose_alone: Callable[[Proposal], N
             else:
                 one.on_result(Acknowledged(sorted(own)))
     elif isinstance(result, CreatedEach):
-        for one, created in zip(originals, result.results, strict=True):
-            one.on_result(created)
+        created = iter(result.results)
+        for one in originals:
+            one.on_result(CreatedEach([*islice(created, len(one.command.create_many.requests))]))
     elif isinstance(result, KeysChanged):
         results = iter(result.results)
         completed = [[next(results) for _ in one.command.change_keys.completions] for one in originals]

@@ -32,6 +32,7 @@ class MachineViews(Protocol):
     now_ms: int
     level: int
     ready_by_queue: Mapping[str, int]
+    total_ready: int
     shard_owners: tuple[int, ...]
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...

@@ -16,12 +16,13 @@ from functools import partial
 
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.load import FEW_STREAMS, Load, grace_ms
-from raftsched.dispatch.merging import MERGED_AT_ONCE, merge
+from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
-from raftsched.store import keys
+from raftsched.store.id_columns import unpack_ids
 
 # A round waits at most this long for the previous one, which may have been lost in a change of leader. Together with a
 # worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/deadlines.py).
@@ -39,8 +40,12 @@ GAP_PER_REPORT_S = 0.002
 # Heartbeats alone are in no hurry. For them, each stream adds this much to the gap, up to a part of the session's TTL.
 HEARTBEAT_GAP_PER_STREAM_S = 0.0005
 HEARTBEAT_GAP_FRACTION = 0.02
-# Storing a new schedule costs as much as this many jobs.
-_SCHEDULE_OPS = 4
+# On a busy node without a backlog, a success waits for others for this fraction of its handler's run time or of the
+# exchange interval, up to the longest deferral. Whoever waits for that job is therefore delayed only in proportion.
+DEFERRAL_FRACTION = 0.25
+LONGEST_DEFERRAL_S = 0.1
+# Reports that are due this soon join a round that begins anyway.
+EARLY_S = 0.005
 
 
 @dataclass(slots=True, eq=False)
@@ -74,8 +79,10 @@ class Rounds:
         self.planner = LeasePlanner(machine=machine, submit=submit, clock=clock)
         # The commands for the next round by operation. No list is empty.
         self._waiting: dict[str, list[Proposal]] = {}
-        # When the first of them arrived that is no heartbeat; infinite if there is none.
+        # When the first of them arrived that cannot be deferred; infinite if there is none.
         self._waiting_since_s = math.inf
+        # When the waiting commands of workers must be proposed. Creates and leases may overtake them until then.
+        self._reports_due_s = math.inf
         # When the last of the waiting creates times out.
         self._creates_deadline_s = -math.inf
         self._in_flight: list[_Round] = []
@@ -93,26 +100,55 @@ class Rounds:
         A round's creates get the longest of their timeouts, and all other commands get TIMEOUT_S.
         """
         command = proposal.command
-        if (operation := command.WhichOneof("op") or "") not in MERGED_AT_ONCE:
+        operation = command.WhichOneof("op") or ""
+        if operation == "create_jobs" and not command.HasField("naming") and is_single(command.create_jobs):
+            return self.add(as_create_many(proposal), timeout_s)
+        if operation not in MERGED_AT_ONCE:
             return False
-        if operation == "create_jobs":
-            if command.HasField("naming") or not is_single(create := command.create_jobs):
-                return False
-            self.planner.expect(create)
+        if operation == "create_many":
+            self.planner.expect(command.create_many)
+            self.load.note_creates(proposal.ops, self._clock.monotonic())
             if self._machine.level < levels.LEVEL_5:
                 return False
             self._creates_deadline_s = max(self._creates_deadline_s, self._clock.monotonic() + timeout_s)
-            if extra_ops := _SCHEDULE_OPS * len(create.schedules) + len(create.jobs[0].upstreams) // keys.ID_BYTES:
-                proposal = proposal._replace(ops=proposal.ops + extra_ops)
         if command.session and self._machine.has_leases_of(command):
             # The restriction to one session would change nothing, and would keep the command from being merged.
             command.session = 0
-        if operation != "renew":
+        deferral_s = self._deferral_s(operation, command)
+        if operation != "create_many":
+            self._reports_due_s = min(self._reports_due_s, self._clock.monotonic() + deferral_s)
+        if not deferral_s:
             # Unless it has woken the core thread, the command may have been in its inbox since the last step.
             arrived_s = self._clock.monotonic() if self.wakes_for_work else self._stepped_s
             self._waiting_since_s = min(self._waiting_since_s, arrived_s)
         self._waiting.setdefault(operation, []).append(proposal)
         return True
+
+    def _deferral_s(self, operation: str, command: command_pb2.Command) -> float:
+        """Returns how long a command may wait for others to share its round."""
+        if operation == "renew":
+            gap_s = (self.planner.stream_count - FEW_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
+            gap_s = max(gap_s, LONGEST_DEFERRAL_S if self.load.interval_ms else 0.0)
+            return min(gap_s, self._session_ttl_ms / 1000 * HEARTBEAT_GAP_FRACTION, LONGEST_WAIT_S)
+        if operation not in ("ack", "started") or not self.load.interval_ms or self._has_ready():
+            return 0.0
+        run_ms = [
+            ended_ms - started_ms
+            for block in command.ack.blocks[:]
+            for started_ms, ended_ms in zip(unpack_ids(block.started_ms), unpack_ids(block.ended_ms), strict=False)
+        ]
+        longest_ms = max(min(run_ms, default=math.inf), self.load.interval_ms)
+        return min(longest_ms / 1000 * DEFERRAL_FRACTION, LONGEST_DEFERRAL_S)
+
+    def _has_ready(self) -> bool:
+        """Whether any execution is ready, and so may be waiting for the slot or the limit that a report frees."""
+        return self._machine.total_ready > 0
+
+    def entry_applied(self) -> float | None:
+        """Like `step`, but leaves a round that is due to the next step, so that it has the calls in the inbox."""
+        if self._waiting_since_s < math.inf or self._in_flight or self.planner.may_have_work:
+            return 0.0
+        return self.step()
 
     def step(self) -> float | None:
         """Begins a round if one is due. Returns the seconds until the next call, or None to wait for an entry."""
@@ -122,9 +158,9 @@ class Rounds:
             return wait_s
         is_leasing = any(one.has_leases for one in self._in_flight)
         leases = [] if is_leasing else self.planner.plan(self.load.unpaced_limit)
-        due_s = self._began_s + self._heartbeat_gap_s() if self._waiting else math.inf
+        due_s = self._reports_due_s
         if leases or min(due_s, self._waiting_since_s) <= now_s:
-            self._begin(leases, now_s)
+            self._begin(leases, now_s, takes_reports=due_s <= now_s + EARLY_S or self._has_ready())
             return self._gap_s()
         self.wakes_for_work, self.wakes_for_heartbeats = True, not self._waiting
         due_s = due_s if is_leasing else min(due_s, self.planner.due_s)
@@ -133,7 +169,7 @@ class Rounds:
     def flush(self) -> None:
         """Proposes the waiting commands at once. Call it before the node stops, so that each gets a result."""
         if self._waiting:
-            self._begin([], self._clock.monotonic())
+            self._begin([], self._clock.monotonic(), takes_reports=True)
 
     def note_busy(self, stream_id: int) -> None:
         self.load.note_busy(stream_id, self._clock.monotonic())
@@ -154,13 +190,11 @@ class Rounds:
             return LONGEST_WAIT_S
         return min(self.load.interval_ms / 1000 * GAP_FRACTION, self._longest_gap_s)
 
-    def _heartbeat_gap_s(self) -> float:
-        gap_s = (self.planner.stream_count - FEW_STREAMS) * HEARTBEAT_GAP_PER_STREAM_S
-        return min(gap_s, self._session_ttl_ms / 1000 * HEARTBEAT_GAP_FRACTION, LONGEST_WAIT_S)
-
-    def _begin(self, leases: list[Proposal], now_s: float) -> None:
-        waiting, self._waiting = self._waiting, {}
-        longest_s = LONGEST_SEND_GAP_S if "create_jobs" in waiting else LONGEST_GAP_S
+    def _begin(self, leases: list[Proposal], now_s: float, *, takes_reports: bool) -> None:
+        waiting = {one: self._waiting.pop(one) for one in [*self._waiting] if takes_reports or one == "create_many"}
+        if takes_reports:
+            self._reports_due_s = math.inf
+        longest_s = LONGEST_SEND_GAP_S if "create_many" in waiting else LONGEST_GAP_S
         self._longest_gap_s = min(sum(map(len, waiting.values())) * GAP_PER_REPORT_S, longest_s)
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
@@ -178,8 +212,7 @@ class Rounds:
         self._in_flight.append(begun)
         self._began_s, self._waiting_since_s = now_s, math.inf
         for command, ops, on_result in proposals + leases:
-            is_create = command.WhichOneof("op") in ("create_jobs", "create_many")
-            timeout_s = self._creates_deadline_s - now_s if is_create else TIMEOUT_S
+            timeout_s = self._creates_deadline_s - now_s if command.HasField("create_many") else TIMEOUT_S
             self._submit(command, ops, partial(self._on_result, begun, on_result), timeout_s=timeout_s)
         self._creates_deadline_s = -math.inf
 

@@ -316,7 +316,7 @@ class WorkerStream:
             raise self._refusal
         self._count_message()
         self._refuse_if_unread()
-        parts = message.exchange.messages if message.HasField("exchange") else [message]
+        parts = message.exchange.messages[:] if message.HasField("exchange") else [message]
         if not 1 <= len(parts) <= MAX_EXCHANGE_MESSAGES:
             raise ProtocolViolation(f"must have 1–{MAX_EXCHANGE_MESSAGES:,} items", field="exchange.messages")
         try:

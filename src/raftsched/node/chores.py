@@ -8,7 +8,9 @@ import math
 from collections.abc import Callable
 
 # While the node is busy, the chores run at this interval, or sooner if they ask for it.
-BUSY_EVERY_S = 0.01
+BUSY_EVERY_S = 0.05
+# The interval after one of their own commands, which often has a successor.
+WORKING_EVERY_S = 0.01
 
 
 class Chores:
@@ -16,7 +18,13 @@ class Chores:
 
     def __init__(self, do: Callable[[float], float]) -> None:
         self._do = do
-        self._not_before_s = -math.inf
+        self._ran_s = self._not_before_s = -math.inf
+        # Whether any step since the last run was busy.
+        self._was_busy = False
+
+    def note_result(self) -> None:
+        """Call it when a command of the chores has its result."""
+        self._not_before_s = min(self._not_before_s, self._ran_s + WORKING_EVERY_S)
 
     def hurry(self) -> None:
         """Makes the next `step` run the chores."""
@@ -28,9 +36,11 @@ class Chores:
         With `is_busy`, the following run is postponed by up to BUSY_EVERY_S. An idle node postpones nothing, because it
         would have to wake up once more to make up for the run.
         """
+        self._was_busy |= is_busy
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         wait_s = self._do(now_s)
-        if is_busy:
+        if self._was_busy:
             self._not_before_s = now_s + min(wait_s, BUSY_EVERY_S)
+        self._ran_s, self._was_busy = now_s, False
         return wait_s

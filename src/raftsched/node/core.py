@@ -118,9 +118,9 @@ class Core:
         self._to_loop: list[Callable[[], None]] = []
         # How long the next iteration may wait for work, as returned by the engine's last step.
         self._wait_s = 0.0
-        # Whether this node led at the end of the last iteration. A leader never flushes its log inline, because that
-        # would delay its heartbeats. A follower may, since its reply has to wait for the flush anyway.
-        self._leads = True
+        # Whether this node led other members at the end of the last iteration. It then never flushes its log inline,
+        # because that would delay its heartbeats. Any other node may, since its reply has to wait for the flush anyway.
+        self._has_followers = True
         self._stopping = False
         # The histogram of the durations of log flushes, for the metrics.
         self._log_flushes = Series(DISK_BOUNDS_S)
@@ -239,7 +239,8 @@ class Core:
 
         def propose() -> None:
             for number, command in enumerate(() if future.done() else commands):
-                self._engine.submit_for_caller(command, 1, partial(on_result, number), timeout_s=timeout_s)
+                ops = len(command.create_many.requests) or 1
+                self._engine.submit_for_caller(command, ops, partial(on_result, number), timeout_s=timeout_s)
 
         def expire() -> None:
             # A round's command may have the later deadline of another caller.
@@ -429,7 +430,7 @@ class Core:
             while not self._stopping:
                 began_s = time.thread_time()
                 self._iterate()
-                if (busy_s := time.thread_time() - began_s) > YIELD_AFTER_S:
+                if (busy_s := time.thread_time() - began_s) > YIELD_AFTER_S and self._has_more_work:
                     self._yield_to_loop(min(busy_s, LONGEST_YIELD_S))
         except Exception as error:
             # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
@@ -445,6 +446,10 @@ class Core:
         self._peers.close()
         self.call_on_loop(partial(self._loop_callbacks.core_stopped, failure))
         self._flush_to_loop()
+
+    @property
+    def _has_more_work(self) -> bool:
+        return self._wait_s == 0.0 or not self._inbox.empty() or not self.is_alone
 
     def _yield_to_loop(self, at_most_s: float) -> None:
         """Waits until the event loop has caught up.
@@ -472,7 +477,7 @@ class Core:
             rng=random.Random(),
             transport=self._peers,
             log_background=ThreadBackground(
-                wake, name="raftsched-log", may_wait=lambda: not self._leads, durations=self._log_flushes
+                wake, name="raftsched-log", may_wait=lambda: not self._has_followers, durations=self._log_flushes
             ),
             snapshot_background=ThreadBackground(wake, name="raftsched-snapshots"),
             listener=self,
@@ -492,7 +497,7 @@ class Core:
     def _iterate(self) -> None:
         self._take_calls()
         self._wait_s = self._engine.step()
-        self._leads = self._engine.replica.is_leader
+        self._has_followers = self.is_leader and not self.is_alone
         self._resolve_commit_waiters()
         self._update_health()
         self._notify_delivery_queue()
@@ -509,7 +514,7 @@ class Core:
 
     def _notify_delivery_queue(self) -> None:
         book = self.machine.alerts
-        version = book.delivery_queue_version if self._leads and book.channels else None
+        version = book.delivery_queue_version if book.channels and self.is_leader else None
         if version not in (None, self._delivery_queue_version) and self.on_delivery_queue_changed is not None:
             self.call_on_loop(self.on_delivery_queue_changed)
         self._delivery_queue_version = version

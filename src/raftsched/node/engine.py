@@ -181,12 +181,14 @@ class Engine:
         self._duties = LeaderDuties(
             node_id=config.node_id,
             machine=self.machine,
-            submit=self.submit,
+            submit=self._submit_chore,
             clock=self.clock,
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
-        self._bulk_loop = BulkLoop(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
+        self._bulk_loop = BulkLoop(
+            self.machine, self._submit_chore, self.clock, refusal_of_work=self.disk_watch.refusal
+        )
         self._upgrade = Upgrade(
             replace(environment.release, pins_level=config.upgrade_hold),
             machine=self.machine,
@@ -195,7 +197,13 @@ class Engine:
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
         self._alerts = AlertLoop(
-            config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal, self.credential_status
+            config,
+            self.machine,
+            self._submit_chore,
+            self.clock,
+            self.view,
+            self.disk_watch.refusal,
+            self.credential_status,
         )
         self._timings = TimingsLoop(self.machine, self.submit, first_batch=first_request)
         self._clock_rewinder = ClockRewinder(self.clock, self.machine, self.replica)
@@ -229,8 +237,10 @@ class Engine:
         waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
-        # A command that was just proposed is sent by the replica's next tick, and an applied entry may allow a round.
-        is_due = self._pending.proposals > proposals or self.machine.applied_index > applied_index
+        if self.machine.applied_index > applied_index:
+            waits.append(self.rounds.entry_applied())
+        # A command that was just proposed is sent by the replica's next tick.
+        is_due = self._pending.proposals > proposals
         return 0.0 if is_due else min(wait for wait in waits if wait is not None)
 
     def _do_chores(self, now_s: float) -> float:
@@ -260,6 +270,15 @@ class Engine:
             return
         command.clock_epoch = self.machine.rewind.epoch
         self._pending.submit(command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s)
+
+    def _submit_chore(
+        self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0
+    ) -> None:
+        def finish(result: Result) -> None:
+            self._chores.note_result()
+            on_result(result)
+
+        self.submit(command, ops, finish, timeout_s=timeout_s)
 
     def submit_for_caller(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float

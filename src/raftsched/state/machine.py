@@ -90,8 +90,9 @@ class Machine:
     level: int
     # The latest rewind: a backward correction of the replicated clock.
     rewind: RewindRow
-    # The number of ready (PENDING) executions in each queue.
+    # The number of ready (PENDING) executions in each queue, and in all.
     ready_by_queue: Mapping[str, int]
+    total_ready: int
     # For each shard of the due index, the node that fires its jobs; 0 if none is assigned yet.
     shard_owners: tuple[int, ...]
     # The open worker sessions, by id. Other threads may look up a session, but must not iterate.
@@ -142,7 +143,7 @@ class Machine:
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
-        self.queues = context.queues
+        self.queues, self.total_ready = context.queues, context.queues.total_ready
         self.alerts, self.catalog = context.alerts, context.catalog
         self.sessions = context.sessions
         self.membership = context.membership

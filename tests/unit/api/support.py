@@ -18,7 +18,7 @@ from grpc_status import rpc_status
 from raftsched.api.ports import ResultReader
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
-from raftsched.dispatch.merging import merge
+from raftsched.dispatch.merging import as_create_many, merge
 from raftsched.dispatch.ports import Proposal
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -106,7 +106,7 @@ class LocalCore:
         proposals = [Proposal(command, 1, on_result) for command in commands]
         are_single = all(is_single(one.create_jobs) and not one.HasField("naming") for one in commands)
         if are_single and self.machine.level >= levels.LEVEL_5:
-            proposals = [*merge("create_jobs", proposals, propose)]
+            proposals = [*merge("create_many", [*map(as_create_many, proposals)], propose)]
         for one in proposals:
             propose(one)
         self.submitted += len(commands)

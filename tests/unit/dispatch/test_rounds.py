@@ -16,6 +16,7 @@ from raftsched.dispatch.worker_messages import release_command, renew_command, s
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
+from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
@@ -276,6 +277,58 @@ def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup) 
     assert setup.run() == ["create_many", "fire", "lease_many"]
     assert [type(result) for (result,) in results] == [JobsCreated] * 99 + [Rejected]
     assert sum(len(leased.executions) for leased in setup.granted) == 99
+
+
+def success_after(setup: Setup, run_ms: int) -> Command:
+    leased = setup.node.run(setup.node.open_session())
+    ack = ack_command(leased.token, leased.executions)
+    ack.blocks[0].started_ms, ack.blocks[0].ended_ms = pack_ids([1_000]), pack_ids([1_000 + run_ms])
+    return Command(ack=ack)
+
+
+@pytest.mark.parametrize(
+    ("run_ms", "interval_ms", "ready", "deferral_s"),
+    [(200, 5, 0, 0.05), (60_000, 5, 0, 0.1), (0, 8, 0, 0.002), (-9, 8, 0, 0.002), (200, 0, 0, 0), (200, 5, 1, 0)],
+)
+def test_a_success_waits_for_a_part_of_its_run_time_on_a_busy_node_without_a_backlog(
+    setup: Setup, run_ms: int, interval_ms: int, ready: int, deferral_s: float
+) -> None:
+    ack = success_after(setup, run_ms)
+    if ready:
+        setup.node.create(ready)
+        setup.node.fire()
+    setup.rounds.load.interval_ms = interval_ms
+    setup.add(ack)
+    if deferral_s:
+        assert (setup.rounds.step(), setup.submitted.commands) == (pytest.approx(deferral_s), [])
+        setup.clock.now_s += deferral_s
+    setup.rounds.step()
+    assert setup.apply_one() == "ack"
+
+
+def test_creates_overtake_a_deferred_success_but_other_reports_take_it_along(setup: Setup) -> None:
+    ack, other = success_after(setup, 60_000), setup.node.open_session()
+    setup.rounds.load.interval_ms = 5
+    setup.add(ack)
+    setup.add(Command(create_jobs=create_command(key="a", due_ms=setup.node.now_ms + 60_000)))
+    setup.rounds.step()
+    assert (setup.apply_one(), setup.submitted.commands) == ("create_many", [])
+    setup.add(Command(close_session={"session": other}))
+    setup.rounds.step()
+    assert [setup.apply_one(), setup.apply_one()] == ["ack", "close_session"]
+
+
+def test_creates_lengthen_the_interval_of_workers_only_for_a_while_and_without_a_backlog() -> None:
+    def interval_ms(now_s: float, *, has_backlog: bool = False) -> int:
+        for stream in range(108):
+            load.note_busy(stream, now_s)
+        load.set_interval(now_s, has_backlog=has_backlog)
+        return load.interval_ms
+
+    load = Load()
+    usual_ms = interval_ms(0)
+    load.note_creates(10_000, 0)
+    assert [interval_ms(0), interval_ms(0, has_backlog=True), interval_ms(60)] == [400, usual_ms, usual_ms]
 
 
 def test_creates_are_not_merged_below_level_5(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ A name is either authenticated, by a client certificate or a trusted proxy, or m
 Bearer tokens are handled in `api/access/identities.py`.
 """
 
+from functools import lru_cache
 from urllib.parse import unquote
 
 from raftsched.api.calls.grpc_types import RpcContext
@@ -33,15 +34,24 @@ def caller_of(context: RpcContext) -> audit_pb2.Caller:
 def presented_caller(context: RpcContext) -> audit_pb2.Caller:
     """Returns the caller, ignoring tokens. If it has an authenticated name, its stated name goes into `stated_name`."""
     stated = next((str(value) for key, value in context.invocation_metadata() or () if key == CALLER_KEY), "")
-    stated = _printable(unquote(stated))
-    address = _host(context.peer())
     proven = context.auth_context()
-    for key, auth_method in _NAME_PROPERTIES:
-        if name := next(iter(proven.get(key, ())), b""):
-            text = _printable(name.decode(errors="replace"))
-            return audit_pb2.Caller(name=text, proof=auth_method, stated_name=stated, address=address)
-    unverified = audit_pb2.CALLER_PROOF_STATED if stated else None
-    return audit_pb2.Caller(name=stated, proof=unverified, address=address)
+    names = tuple([next(iter(proven.get(key, ())), b"") for key, _ in _NAME_PROPERTIES])
+    return audit_pb2.Caller.FromString(_serialized_caller(stated, context.peer(), names))
+
+
+@lru_cache(maxsize=2_048)
+def _serialized_caller(stated: str, peer: str, names: tuple[bytes, ...]) -> bytes:
+    stated = _printable(unquote(stated))
+    caller = audit_pb2.Caller(name=stated, proof=audit_pb2.CALLER_PROOF_STATED if stated else None, address=_host(peer))
+    for name, (_, auth_method) in zip(names, _NAME_PROPERTIES, strict=True):
+        if name:
+            caller.name, caller.proof, caller.stated_name = (
+                _printable(name.decode(errors="replace")),
+                auth_method,
+                stated,
+            )
+            break
+    return caller.SerializeToString()
 
 
 def _printable(name: str) -> str:

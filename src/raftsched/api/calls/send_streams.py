@@ -4,6 +4,7 @@ The interceptor authorizes and counts each message like a unary call, so an open
 """
 
 import asyncio
+from itertools import takewhile
 from time import monotonic
 from typing import Any, cast
 
@@ -28,9 +29,11 @@ class _MessageContext:
     """The context of a stream's current message. It caches what gRPC would compute again at each access."""
 
     def __init__(self, stream: RpcContext) -> None:
-        self._metadata = [(key, value) for key, value in stream.invocation_metadata() or () if key != "traceparent"]
+        self._metadata = [(key, value) for key, value in stream.invocation_metadata() or ()]
         self._peer, self._auth = stream.peer(), stream.auth_context()
         self.caller = presented_caller(stream)
+        # Each send has its own trace context.
+        self.has_no_trace = True
         self.deadline_s: float | None = None
 
     def invocation_metadata(self) -> Any:
@@ -52,46 +55,68 @@ class SendStreams:
     def __init__(self, meters: CallMeters) -> None:
         self._meters = meters
         self._streams = 0
-        # The timeouts of the streams that wait for a message.
-        self._idle: set[asyncio.Timeout] = set()
+        # The timeouts of the streams that wait for their client, with the time at which each ends, earliest first. They
+        # share one timer, which runs at least while there are any.
+        self._idle: dict[asyncio.Timeout, float] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        # Those that wait for a message.
+        self._reading: set[asyncio.Timeout] = set()
         self._is_draining = False
 
     def drain(self) -> None:
         """Ends each stream as soon as it has responded to its current message."""
         self._is_draining = True
-        for timeout in self._idle:
-            if not timeout.expired():
-                timeout.reschedule(0)
+        for timeout in self._reading:
+            self._end(timeout)
 
     async def serve(self, call: Behaviour, stream: RpcContext) -> None:
         """Passes each message to `call`, and sends its response. Any error but TooManyRequests ends the stream."""
         await stream.send_initial_metadata(())
-        context, response = _MessageContext(stream), None
+        context, timeout = _MessageContext(stream), asyncio.timeout(None)
         self._streams += 1
         try:
-            while (request := await self._exchange(stream, response)) is not END_OF_STREAM:
-                if isinstance(request, Exception):
-                    raise request
-                response = await self._respond(call, request, context)
-                del request
+            async with timeout:
+                self._await_client(timeout)
+                while not self._is_draining:
+                    self._reading.add(timeout)
+                    request = await stream.read()
+                    self._reading.remove(timeout)
+                    # An end without a response promises that the message had no effect, so no call is interrupted.
+                    if self._idle.pop(timeout, None) is None or request is END_OF_STREAM:
+                        return
+                    if isinstance(request, Exception):
+                        raise request
+                    response = await self._respond(call, request, context)
+                    # All responses of a round are built before the first is written. Between system calls, with cold
+                    # processor caches, that would take a third longer.
+                    await asyncio.sleep(0)
+                    self._await_client(timeout)
+                    await stream.write(response)
+                    del request, response
+                    if self._streams > MAX_STREAMS:
+                        return
+        except TimeoutError:
+            if not timeout.expired():
+                raise
         finally:
             self._streams -= 1
+            self._idle.pop(timeout, None)
+            self._reading.discard(timeout)
 
-    async def _exchange(self, stream: RpcContext, response: job_pb2.SendJobsResponse | None) -> Any:
-        """Sends the response, if there is one. Returns the next message, its parser's error, or END_OF_STREAM."""
-        timeout = asyncio.timeout(IDLE_S)
-        try:
-            async with timeout:
-                if response is not None:
-                    await stream.write(response)
-                if self._is_draining or (response is not None and self._streams > MAX_STREAMS):
-                    return END_OF_STREAM
-                self._idle.add(timeout)
-                return await stream.read()
-        except TimeoutError:
-            return END_OF_STREAM
-        finally:
-            self._idle.discard(timeout)
+    def _await_client(self, timeout: asyncio.Timeout) -> None:
+        self._idle[timeout] = monotonic() + IDLE_S
+        self._timer = self._timer or asyncio.get_running_loop().call_later(IDLE_S, self._end_idle)
+
+    def _end_idle(self) -> None:
+        now_s = monotonic()
+        for timeout in [*takewhile(lambda one: self._idle[one] <= now_s, self._idle)]:
+            self._end(timeout)
+        next_s = next(iter(self._idle.values()), None)
+        self._timer = None if next_s is None else asyncio.get_running_loop().call_later(next_s - now_s, self._end_idle)
+
+    def _end(self, timeout: asyncio.Timeout) -> None:
+        if self._idle.pop(timeout, None) is not None:
+            timeout.reschedule(0)
 
     async def _respond(
         self, call: Behaviour, request: job_pb2.SendJobsRequest, context: _MessageContext
@@ -107,7 +132,7 @@ class SendStreams:
         except BaseException as error:
             self._meters.record(_COUNTED_AS, code_name(error), began_s)
             raise
-        for outcome in response.outcomes:
+        for outcome in response.outcomes[:]:
             code = Code(outcome.error.code).name if outcome.HasField("error") else "OK"
             self._meters.record(_COUNTED_AS, code, began_s)
         return response

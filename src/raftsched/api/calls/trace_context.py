@@ -15,6 +15,8 @@ def trace_of(context: RpcContext) -> str:
     """Returns "TRACEPARENT TRACESTATE" for `Command.trace`, or "". An invalid header is ignored, as the standard
     requires.
     """
+    if hasattr(context, "has_no_trace"):
+        return ""
     metadata = context.invocation_metadata() or ()
     parents = [str(value) for key, value in metadata if key == "traceparent"]
     if len(parents) != 1:

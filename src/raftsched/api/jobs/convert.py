@@ -1,45 +1,43 @@
-"""Validates requested jobs, and converts them to the CreateJobs command that registers them.
+"""Validates requested jobs, and converts them to the command that registers them.
+
+Jobs are converted column by column, and a single job is a batch of one. The fields that typically differ between jobs
+(those of JobParts) are moved into columns. The remaining bytes of a job, its *rest*, are usually the same for many
+jobs, so each distinct rest is decoded and validated only once.
 
 The command stores each distinct schedule and each distinct *profile* (the settings that similar jobs share) once, and
 jobs refer to them by index. It also has a *fingerprint*, a hash of the request, by which the state machine recognizes a
-retry with the same request id. If the fingerprints differ, `job_difference` names the fields that differ, for the error
-message.
+retry with the same request id.
 """
 
 import struct
-from collections.abc import Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
+from functools import lru_cache, partial
 from hashlib import blake2b
-
-from google.protobuf.timestamp_pb2 import Timestamp
+from itertools import compress, repeat
+from typing import NamedTuple
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.abandonment import stop_if_abandoned
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import delays, job_keys
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
+from raftsched.api.jobs.new_schedules import NewSchedules, Times
 from raftsched.api.jobs.settings import (
     DEFAULT_NAMESPACE,
     ProfileTemplate,
     job_settings,
-    profile_bytes,
     profile_template,
 )
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import (
-    CronKey,
     check_catch_up_interval,
-    cron_difference,
-    cron_key,
-    interval_end_ms,
-    new_schedule,
+    is_hashed_cron,
     no_calendar,
-    schedule_of_cron,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import cron_input, limits
+from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.model.job_settings import SETTINGS
-from raftsched.model.schedule import first_interval_tick
 from raftsched.state.rules.job_keys.checks import set_keys
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns
@@ -49,24 +47,25 @@ from raftsched.v1 import job_pb2
 # changes.
 _FINGERPRINT_VERSION = b"\x02"
 # One job's header in the fingerprint: profile index, schedule index, requested time, name length, payload length,
-# number of labels. The *requested time* is a one-off's run time or an interval's start, as the request gave it. Unlike
-# the due time, it does not depend on when the request arrives.
-FINGERPRINT_JOB = struct.Struct(">IIqIII")
+# number of labels.
+_FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
-# The requested time of an interval without a start. No valid Timestamp is this early.
-_UNSET_MS = -(1 << 63)
+# Stands for a job key or a concurrency key, whose presence decides which other settings are valid.
+_ANY_KEY = "any"
+_TIED_TO_SCHEDULE = "start_delay", "end_delay", "max_delay", "catch_up_interval"
 
-# The most ticks in one command, since each is a row to write. More than 625 schedules get shorter tick tables than
-# usual, which the leader extends sooner.
-COMMAND_MAX_TICKS = 40_000
 
-# The settings that apply only to jobs that run more than once.
-_RECURRING_SETTINGS = ("overlap", "overlap_limit", "catch_up")
+class _Shared(NamedTuple):
+    """What follows from a job's rest and schedule. `key_policy` is serialized, and `upstreams` has packed ids."""
 
-# A job's profile index, schedule index (0 for none), requested time and due time.
-Placement = tuple[int, int, int, int]
-# A Placement without the profile index.
-Times = tuple[int, int, int]
+    schedule: int
+    asked_ms: int
+    due_ms: int
+    template: ProfileTemplate
+    key_policy: bytes
+    is_delayed: bool
+    upstreams: bytes = b""
+    upstream_positions: Sequence[int] = ()
 
 
 def create_jobs_command(
@@ -77,56 +76,39 @@ def create_jobs_command(
     batch: bool,
     find_calendar: FindCalendar = no_calendar,
     takes_over: bool = False,
+    packed_from: bytes = b"",
 ) -> command_pb2.Command:
     """Returns the command that atomically registers `jobs` (at least one), under the idempotency key `request_id`.
 
     The key is scoped to the first job's namespace. `now_ms` is this node's clock: it replaces a `run_at` in the past,
     and cron ticks are computed from it. `find_calendar` looks up the calendars that schedules name. For `takes_over`,
-    see CommandBuilder.
+    see CommandBuilder. `packed_from` is the serialized BatchCreateJobsRequest, if the command may have the packed form.
 
     Raises InvalidField, whose field path starts with "jobs[i]." if `batch` is set, and with "job." otherwise.
     """
     validate.check_request_id(request_id)
-    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, allows_keys=True)
-    index = 0
+    new_builder = partial(CommandBuilder, now_ms, find_calendar, {}, takes_over=takes_over, allows_keys=True)
+    builder = new_builder()
     try:
-        for job in jobs:
-            builder.add(job)
-            index += 1
-    except RaftschedError as error:
-        error.field = f"jobs[{index}].{error.field}" if batch else f"job.{error.field}"
-        raise
-    return builder.finish(jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
+        builder.add_all(BatchParts.FromString(packed_from).jobs[:] if packed_from else parts_of(jobs))
+    except RaftschedError:
+        # A column's error does not say which job is the first invalid one.
+        builder = new_builder()
+        for index, job in enumerate(jobs):
+            try:
+                builder.add(job)
+            except RaftschedError as error:
+                error.field = f"jobs[{index}].{error.field}" if batch else f"job.{error.field}"
+                raise error from None
+    return builder.finish(jobs[0].namespace or DEFAULT_NAMESPACE, request_id, packs=bool(packed_from))
 
 
-def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
-    """Returns the names of the fields in which a requested job differs from a stored job. `requested` must be valid.
-
-    A default equals its explicit value: no queue is the same as the queue "default". The result can be empty although
-    the original request differed, because two values are not stored. An interval's start is not kept, and a `run_at` in
-    the past is stored as the creation time.
-    """
-    if stored.key or requested.key:
-        # The other fields of a job with a key may come from another create.
-        return [name for name in ("handler", "key") if getattr(stored, name) != getattr(requested, name)]
-    schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
-    before, after = _profile(stored), _profile(requested)
-    names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
-    if schedule == ["schedule"]:
-        # The kinds of schedule differ, such as one-off and cron. The overlap and catch-up policies have different
-        # defaults for each kind, so do not list them as further differences.
-        names = [name for name in names if name not in _RECURRING_SETTINGS]
-    names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
-    if dict(stored.labels) != dict(requested.labels):
-        names.append("labels")
-    return names + schedule
+def parts_of(jobs: Iterable[job_pb2.Job]) -> list[JobParts]:
+    return [JobParts.FromString(job.SerializeToString()) for job in jobs]
 
 
 class CommandBuilder:
-    """Builds a CreateJobs command and its fingerprint, one job at a time.
-
-    `add` is a hot path: it runs for each job in batches of 10,000. Rare cases are therefore in separate methods.
-    """
+    """Collects valid jobs in columns, and builds their command. It is unusable after an error."""
 
     def __init__(
         self,
@@ -148,140 +130,172 @@ class CommandBuilder:
 
         `may_have_ended` accepts a schedule that has no tick left before its absolute end time, and flags it as ended.
         """
-        self._may_have_ended = may_have_ended
-        self._takes_over = takes_over
-        self._allows_keys = allows_keys
-        self._known = {} if known is None else known
         self._now_ms = now_ms
-        self._find_calendar = find_calendar
-        self._command = command_pb2.Command()
-        self._create = self._command.create_jobs
-        self._profile_indexes: dict[bytes, int] = {}
-        # Maps each requested schedule to its 1-based index and its interval in milliseconds (0 for cron). An interval
-        # is keyed by its length and end.
-        self._schedules: dict[tuple[CronKey | tuple[int, int], delays.Bounds], tuple[int, int]] = {}
-        self._schedule_indexes: dict[bytes, int] = {}
-        self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
-        self._payload_bytes = 0
-        # Each job's job key and serialized KeyPolicy. Both lists may be empty if no job has a key.
+        self._allows_keys = allows_keys
+        self._schedules = NewSchedules(
+            now_ms, find_calendar, {} if known is None else known, takes_over=takes_over, may_have_ended=may_have_ended
+        )
+        # By a schedule's field name, its serialized value, and the namespace of its calendars.
+        self._times: dict[tuple[str, bytes, str], Times] = {}
+        # The columns, with an item for each job. `_hashed_labels` has the labels as the fingerprint has them.
+        self._shared: list[_Shared] = []
+        self._profiles: list[bytes] = []
+        self._names: list[str] = []
+        self._payloads: list[bytes] = []
         self._job_keys: list[str] = []
-        self._key_policies: list[bytes] = []
+        self._label_counts: list[int] = []
+        self._hashed_labels: list[bytes] = []
+        # For each label key, the values by the position of their job.
+        self._labels: defaultdict[str, dict[int, str]] = defaultdict(dict)
+        self._payload_bytes = 0
 
     def add(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> None:
-        """Validates a job, and adds it to the command. Raises InvalidField, with field paths relative to the job.
+        """Validates a job, and adds it. Raises InvalidField, with field paths relative to the job.
 
         `waits_for` is set for a workflow step that has no schedule, and names its upstreams within the same command.
         """
-        stop_if_abandoned()
-        if self._allows_keys:
-            self._job_keys.append(job.key)
-            self._key_policies.append(job_keys.checked_policy(job))
-        else:
-            job_keys.refuse_key(job)
-        kind = job.WhichOneof("schedule")
-        profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
-        if kind == "delay":
-            self._create.delayed.append(len(self._create.jobs))
-        name, payload, labels = job.name, job.payload, job.labels
-        if name:
-            validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
-        elif job.HasField("name"):
-            raise InvalidField("empty; leave it out for a job without a name", field="name")
-        if payload:
-            self._count_payload(payload)
-        new = self._create.jobs.add(profile=profile, schedule=schedule, due_ms=due_ms, name=name, payload=payload)
-        encoded_name = name.encode()
-        self._fingerprint.update(
-            FINGERPRINT_JOB.pack(profile, schedule, asked_ms, len(encoded_name), len(payload), len(labels))
-            + encoded_name
-            + payload
-        )
-        if labels:
-            self._add_labels(new, dict(labels))
-        if kind == "dependencies":
-            new.upstreams = id_columns.pack_ids(checked_upstreams(job.dependencies))
-            self._fingerprint.update(length_prefixed(new.upstreams))
-        elif waits_for is not None:
-            new.upstream_positions.extend(waits_for.positions)
-            self._fingerprint.update(length_prefixed(id_columns.pack_ids(waits_for.positions)))
+        self.add_all(parts_of([job]), waits_for)
 
-    def add_nodes(self, names: Sequence[str]) -> None:
-        """Makes the added jobs the steps of one workflow, with these step names."""
-        self._create.nodes.extend(names)
-        for name in names:
-            self._fingerprint.update(length_prefixed(name.encode()))
+    def add_all(self, jobs: Sequence[JobParts], waits_for: WaitsFor | None = None) -> None:
+        """Like `add` for each job, but raises the error of any invalid one. It consumes the messages."""
+        counts = self._add_labels(jobs)
+        names, payloads, keys = [job.name for job in jobs], [job.payload for job in jobs], [job.key for job in jobs]
+        tenants, concurrency_keys = [job.tenant for job in jobs], [job.concurrency_key for job in jobs]
+        kinds = [job.WhichOneof("schedule") or "" for job in jobs]
+        schedules = [getattr(job, kind) if kind else b"" for job, kind in zip(jobs, kinds, strict=True)]
+        _clear(jobs, labels=counts, name=names, payload=payloads, tenant=tenants, schedule=kinds)
+        _hide(jobs, key=keys, concurrency_key=concurrency_keys)
+        self._check_keys(keys, names)
+        seeds = _seeds(kinds, schedules, names) if "cron" in kinds else [None] * len(jobs)
+        rests = [*zip(map(JobParts.SerializeToString, jobs), kinds, schedules, seeds, strict=True)]
+        distinct = {rest: self._add_rest(*rest, waits_for, len(jobs) > 1) for rest in dict.fromkeys(rests)}
+        self._shared += (shared := [*map(distinct.__getitem__, rests)])
+        self._profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
+        _check_texts(names, limits.NAME_MAX_LENGTH, "name")
+        self._count_payloads(payloads)
+        self._names += names
+        self._payloads += payloads
+        self._job_keys += keys
 
-    def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
-        """Returns the finished command, with `key` in `key_namespace` as its idempotency key."""
-        create = self._create
-        create.profiles.extend(self._profile_indexes)
-        # The fingerprint is the request's hash, by which a retry is recognized. So far it covers only each job's
-        # indexes into the command's lists of profiles and schedules. Now add the contents of those lists.
-        for shared in (*self._profile_indexes, *self._schedule_indexes):
-            self._fingerprint.update(length_prefixed(shared))
-        if any(self._job_keys):
-            set_keys(create, self._job_keys, self._key_policies)
-            # No key contains a line break.
-            self._fingerprint.update(length_prefixed("\n".join(self._job_keys).encode()))
-            self._fingerprint.update(bytes(map(len, self._key_policies)) + b"".join(self._key_policies))
-        _shorten_tick_tables(create.schedules)
-        create.key_namespace = key_namespace
-        create.key = key
-        create.fingerprint = self._fingerprint.digest()
-        return self._command
+    def finish(
+        self, key_namespace: str, key: str, *, nodes: Sequence[str] = (), packs: bool = False
+    ) -> command_pb2.Command:
+        """Returns the command that creates all jobs atomically, with `key` in `key_namespace` as its idempotency key.
 
-    def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
-        """Validates the job's settings and schedule, adds both to the command, and returns the job's Placement."""
-        template, times = self._template_and_times(job, waits_for)
-        return self._add_profile(template.filled(job.tenant, job.concurrency_key)), *times
-
-    def _template_and_times(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> tuple[ProfileTemplate, Times]:
-        """Validates the job's schedule and common settings, and adds the schedule.
-
-        Returns the profile template and Times.
+        `nodes` makes the jobs the steps of one workflow, with these step names. `packs` allows the packed form.
         """
-        refuse_output_fields(job)
-        bounds, is_tied = delays.NO_BOUNDS, ties_settings_to_schedule(job)
-        if is_tied and (job.HasField("start_delay") or job.HasField("end_delay")):
+        command = command_pb2.Command()
+        create = command.create_jobs
+        indexes = {profile: index for index, profile in enumerate(dict.fromkeys(self._profiles))}
+        profiles = [*map(indexes.__getitem__, self._profiles)]
+        schedules, _, due_ms, _, policies, delayed, upstreams, positions = zip(*self._shared, strict=True)
+        hashed = self._hashed_jobs(profiles)
+        if packs and not any(upstreams):
+            create.packed.profiles.extend(profiles)
+            create.packed.schedules.extend(schedules)
+            create.packed.due_ms.extend(due_ms)
+            create.packed.names.extend(self._names)
+            create.packed.payloads.extend(self._payloads)
+            for label, values in sorted(self._labels.items()):
+                create.packed.labels.add(key=label, jobs=[*values], values=[*values.values()])
+        else:
+            rows = [create.jobs.add(profile=at, schedule=one) for at, one in zip(profiles, schedules, strict=True)]
+            self._fill(rows)
+            for at, row in enumerate(rows):
+                if upstreams[at] or positions[at]:
+                    row.upstreams = upstreams[at]
+                    row.upstream_positions.extend(positions[at])
+                    hashed[at] += _length_prefixed(upstreams[at] or id_columns.pack_ids(positions[at]))
+        create.delayed.extend(compress(range(len(delayed)), delayed))
+        create.nodes.extend(nodes)
+        create.profiles.extend(indexes)
+        self._schedules.copy_to(create)
+        if any(self._job_keys):
+            set_keys(create, self._job_keys, policies)
+        # So far the fingerprint covers only each job's indexes into the lists of profiles and schedules.
+        hashed += map(_length_prefixed, (*map(str.encode, nodes), *indexes, *self._schedules.indexes))
+        create.key_namespace, create.key = key_namespace, key
+        create.fingerprint = _fingerprint(b"".join(hashed), self._job_keys, policies)
+        return command
+
+    def finish_each(self, many: command_pb2.CreateMany) -> list[command_pb2.CreateRequest]:
+        """Adds a request for each job, which must be a one-off, with the fingerprint that it would have alone.
+
+        Returns the requests, which still lack their request id, trace and audit record.
+        """
+        columns = self._hashed_jobs(repeat(0)), self._profiles, self._job_keys, self._shared
+        requests = [
+            many.requests.add(
+                fingerprint=_fingerprint(hashed + _length_prefixed(profile), [key], [shared.key_policy]),
+                profile=profile,
+                is_delayed=shared.is_delayed,
+                job_key=key,
+                key_policy=shared.key_policy,
+            )
+            for hashed, profile, key, shared in zip(*columns, strict=True)
+        ]
+        self._fill([one.job for one in requests])
+        return requests
+
+    def _fill(self, rows: Sequence[command_pb2.NewJob]) -> None:
+        for row, shared, name, payload in zip(rows, self._shared, self._names, self._payloads, strict=True):
+            row.due_ms, row.name, row.payload = shared.due_ms, name, payload
+        for label, values in self._labels.items():
+            for at, value in values.items():
+                rows[at].labels[label] = value
+
+    def _hashed_jobs(self, profiles: Iterable[int]) -> list[bytes]:
+        """Returns each job's input to the fingerprint, without its upstreams."""
+        columns = self._shared, map(str.encode, self._names), self._payloads, self._label_counts, self._hashed_labels
+        return [
+            _FINGERPRINT_JOB.pack(at, one.schedule, one.asked_ms, len(name), len(payload), count)
+            + name
+            + payload
+            + labels
+            for at, one, name, payload, count, labels in zip(profiles, *columns, strict=False)
+        ]
+
+    def _add_rest(
+        self, rest: bytes, kind: str, schedule: bytes, seed: str | None, waits_for: WaitsFor | None, is_batch: bool
+    ) -> _Shared:
+        """Validates a rest together with a schedule, which is given as its field's name and its serialized value.
+
+        The settings and the schedule are cached separately, since a batch has far fewer of each than of combinations.
+        """
+        stop_if_abandoned()
+        if kind in ("", "dependencies") or seed is not None or not (settings := _independent_settings(rest, kind)):
+            return self._add_whole(_whole_job(rest, kind, schedule, seed), waits_for)
+        template, policy, namespace = settings
+        if (times := self._times.get(asked := (kind, schedule, namespace))) is None:
+            cached = self._schedules.add_cached(schedule) if is_batch and kind == "cron" else None
+            times = cached or self._schedules.add(_whole_job(rest, kind, schedule), delays.NO_BOUNDS)
+            self._times[asked] = times
+        return _Shared(*times, template, policy, kind == "delay")
+
+    def _add_whole(self, job: job_pb2.Job, waits_for: WaitsFor | None) -> _Shared:
+        """Like `_add_rest`, for settings that can be validated only together with the schedule."""
+        policy, bounds, is_delayed = _checked_policy(job), delays.NO_BOUNDS, job.HasField("delay")
+        if job.HasField("start_delay") or job.HasField("end_delay"):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
-        schedule, *_ = times = self._times(job, bounds, waits_for)
-        rule = 0 if waits_for is None else waits_for.rule
+        schedule, *_ = times = self._schedules.add(job, bounds, waits_for)
+        rule, positions = (0, ()) if waits_for is None else (waits_for.rule, waits_for.positions)
         template = profile_template(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
-        if is_tied and schedule:
-            if job.HasField("catch_up_interval"):
-                check_catch_up_interval(job)
-            if job.jitter_mode == AROUND:
-                check_window(job, self._create.schedules[schedule - 1], self._now_ms)
-        return template, times
+        if schedule and job.HasField("catch_up_interval"):
+            check_catch_up_interval(job)
+        if schedule and job.jitter_mode == AROUND:
+            check_window(job, self._schedules.schedules[schedule - 1], self._now_ms)
+        upstreams = id_columns.pack_ids(checked_upstreams(job.dependencies)) if job.HasField("dependencies") else b""
+        return _Shared(*times, template, policy, is_delayed, upstreams, positions)
 
-    def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
-        """Validates the job's schedule, adds it to the command, and returns the job's Times."""
-        kind = job.WhichOneof("schedule")
-        if kind in ("run_at", "delay"):
-            return 0, *self._one_off(job, kind)
-        if kind == "cron":
-            return self._cron(job, bounds)
-        if kind == "interval":
-            return self._interval(job.interval, bounds)
-        if kind == "dependencies" or waits_for is not None:
-            return 0, 0, 0
-        raise InvalidField(
-            "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies",
-            field="schedule",
-        )
+    def _check_keys(self, keys: Sequence[str], names: Sequence[str]) -> None:
+        if any(keys):
+            check = job_keys.checked_policy if self._allows_keys else job_keys.refuse_key
+            check(job_pb2.Job(key=_ANY_KEY, name=max(compress(names, keys))))
+            _check_texts(keys, limits.JOB_KEY_MAX_LENGTH, "key")
 
-    def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
-        """Returns the requested time, for the fingerprint, and the due time, which is never in the past."""
-        if kind == "delay":
-            delay_ms = delays.delay_ms(job, "delay")
-            return delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
-        asked_ms = validate.timestamp_ms(job.run_at, "run_at")
-        _refuse_far_future(asked_ms, self._now_ms, "run_at")
-        return asked_ms, max(asked_ms, self._now_ms)
-
-    def _count_payload(self, payload: bytes) -> None:
-        validate.check_payload(payload)
-        self._payload_bytes += len(payload)
+    def _count_payloads(self, payloads: Sequence[bytes]) -> None:
+        validate.check_payload(max(payloads, key=len))
+        self._payload_bytes += sum(map(len, payloads))
         if self._payload_bytes > limits.BATCH_MAX_BYTES:
             raise InvalidField(
                 f"this job takes the batch's payloads past {limits.BATCH_MAX_BYTES:,} bytes; send the batch in "
@@ -290,103 +304,73 @@ class CommandBuilder:
                 limit=str(limits.BATCH_MAX_BYTES),
             )
 
-    def _add_labels(self, new: command_pb2.NewJob, labels: dict[str, str]) -> None:
-        if len(labels) > limits.LABELS_MAX_COUNT:
-            raise InvalidField(
-                f"{len(labels)} are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
-                field="labels",
-                limit=str(limits.LABELS_MAX_COUNT),
-            )
-        for label, value in sorted(labels.items()):
-            validate.check_label(label, value)
-            self._fingerprint.update(length_prefixed(label.encode()) + length_prefixed(value.encode()))
-        new.labels.update(labels)
-
-    def _add_profile(self, serialized: bytes) -> int:
-        return self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
-
-    def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """Validates and adds a cron schedule. Returns its index, 0 and 0, since the state machine picks the first tick.
-
-        An `@every` expression is stored as an interval without a start, and gets the result that `_interval` would
-        give.
-        """
-        namespace = job.namespace or DEFAULT_NAMESPACE
-        asked = cron_key(job, namespace), bounds
-        known = self._schedules.get(asked)
-        if known is None:
-            schedule = schedule_of_cron(job, namespace, self._now_ms)
-            known = self._schedules[asked] = self._add_schedule(schedule, bounds), schedule.every_ms
-        index, every_ms = known
-        if every_ms:
-            return index, _UNSET_MS, first_interval_tick(every_ms, None, self._now_ms)
-        return index, 0, 0
-
-    def _interval(self, interval: job_pb2.Interval, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """Validates and adds an interval schedule. Returns its index, the requested start, and the first tick."""
-        every_ms = validate.duration_ms(
-            interval.every, "interval.every", low_ms=limits.INTERVAL_MIN_MS, high_ms=limits.INTERVAL_MAX_MS
-        )
-        start_ms, asked_ms = None, _UNSET_MS
-        if interval.HasField("start"):
-            start_ms = asked_ms = validate.timestamp_ms(interval.start, "interval.start")
-            _refuse_far_future(start_ms, self._now_ms, "interval.start")
-        if bounds.start_ms:
-            asked_ms = delays.ORIGIN_MS + bounds.start_ms
-        first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
-        may_have_ended = self._may_have_ended and not bounds.end_ms
-        end_ms = interval_end_ms(interval, 0 if may_have_ended else first_ms, self._now_ms)
-        has_ended = 0 < end_ms <= first_ms
-        if self._takes_over and start_ms is not None:
-            # A due time must not be negative, so move a start before the epoch to its first tick after the epoch.
-            first_ms = max(start_ms, start_ms % every_ms)
-        asked = (every_ms, end_ms), bounds
-        known = self._schedules.get(asked)
-        if known is None:
-            schedule = command_pb2.Schedule(every_ms=every_ms, end_ms=end_ms)
-            known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
-        if has_ended:
-            self._create.schedules[known[0] - 1].has_ended = True
-            # The schedule has ended. Store its last tick before the end, so that an update which extends the schedule
-            # can continue with the same spacing and offset.
-            first_ms = max(0, end_ms - 1 - (end_ms - 1 - first_ms) % every_ms)
-        return known[0], asked_ms, first_ms
-
-    def _add_schedule(self, schedule: command_pb2.Schedule, bounds: delays.Bounds) -> int:
-        serialized = canonical_bytes(bounds.as_asked(schedule))
-        index = self._schedule_indexes.get(serialized)
-        if index is None:
-            if serialized not in self._known:
-                self._known[serialized] = new_schedule(
-                    schedule,
-                    self._now_ms,
-                    self._find_calendar,
-                    may_have_ended=self._may_have_ended and not bounds.end_ms,
-                )
-            self._create.schedules.append(self._known[serialized])
-            index = self._schedule_indexes[serialized] = len(self._create.schedules)
-        return index
+    def _add_labels(self, jobs: Sequence[JobParts]) -> list[int]:
+        """Returns each job's number of labels."""
+        by_key: defaultdict[str, dict[int, str]] = defaultdict(dict)
+        first, maps = len(self._label_counts), [job.labels for job in jobs]
+        self._label_counts += (counts := [*map(len, maps)])
+        self._hashed_labels += [b""] * len(jobs)
+        if (count := max(counts)) > (most := limits.LABELS_MAX_COUNT):
+            raise InvalidField(f"{count} are too many; at most {most} are allowed", field="labels", limit=str(most))
+        for at, labels in compress(enumerate(maps, first), counts):
+            for key in labels:
+                by_key[key][at] = labels[key]
+        for key, values in sorted(by_key.items()):
+            validate.check_label(key, "")
+            _check_texts(distinct := [*set(values.values())], limits.LABEL_VALUE_MAX_LENGTH, f"labels[{key}]")
+            self._labels[key].update(values)
+            hashed_key = _length_prefixed(key.encode())
+            hashed = {value: hashed_key + _length_prefixed(value.encode()) for value in distinct}
+            for at, value in values.items():
+                self._hashed_labels[at] += hashed[value]
+        return counts
 
 
-def _shorten_tick_tables(schedules: Sequence[command_pb2.NewSchedule]) -> None:
-    crons = [new for new in schedules if new.ticks_ms]
-    for new in crons:
-        if len(new.ticks_ms) > (share := COMMAND_MAX_TICKS // len(crons)):
-            del new.ticks_ms[share:]
-            new.final = False
+def _fingerprint(hashed: bytes, keys: Sequence[str], policies: Sequence[bytes]) -> bytes:
+    if any(keys):
+        # No key contains a line break.
+        hashed += _length_prefixed("\n".join(keys).encode()) + bytes(map(len, policies)) + b"".join(policies)
+    return blake2b(_FINGERPRINT_VERSION + hashed, digest_size=16).digest()
 
 
-def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
-    """Converts a requested time to milliseconds, replacing a past time by `now_ms`. Raises InvalidField."""
-    asked_ms = validate.timestamp_ms(time, field)
-    _refuse_far_future(asked_ms, now_ms, field)
-    return max(asked_ms, now_ms)
+def _seeds(kinds: Sequence[str], schedules: Sequence[bytes], names: Sequence[str]) -> Sequence[str | None]:
+    """Returns each job's name if its schedule has a hashed field (`H`), whose value depends on that name. Else None."""
+    crons = {schedule for kind, schedule in zip(kinds, schedules, strict=True) if kind == "cron"}
+    hashed = {cron for cron in crons if is_hashed_cron(job_pb2.Cron.FromString(cron))}
+    return [name if schedule in hashed else None for name, schedule in zip(names, schedules, strict=True)]
 
 
-def ties_settings_to_schedule(job: job_pb2.Job) -> bool:
-    """Whether the job has a setting that can be validated only together with its schedule."""
-    has = job.HasField
-    return has("start_delay") or has("end_delay") or has("catch_up_interval") or job.jitter_mode == AROUND
+@lru_cache(maxsize=16_384)
+def _independent_settings(rest: bytes, kind: str) -> tuple[ProfileTemplate, bytes, str] | None:
+    """Returns a rest's profile template, key policy and namespace, or None if its checks need the schedule."""
+    job = _whole_job(rest, kind, b"")
+    policy = _checked_policy(job)
+    template = profile_template(job_settings(job, recurring=kind in ("cron", "interval")).common)
+    is_tied = job.jitter_mode == AROUND or any(map(job.HasField, _TIED_TO_SCHEDULE))
+    return None if is_tied else (template, policy, job.namespace)
+
+
+def _whole_job(rest: bytes, kind: str, schedule: bytes, name: str | None = None) -> job_pb2.Job:
+    """Parses a rest and a schedule. Raises InvalidField for unknown fields, which `refuse_unknown_fields` can name."""
+    job = job_pb2.Job.FromString(rest)
+    if kind:
+        getattr(job, kind).SetInParent()
+        getattr(job, kind).MergeFromString(schedule)
+    size = job.ByteSize()
+    job.DiscardUnknownFields()
+    if job.ByteSize() != size:
+        raise InvalidField("has a field that is not known to this version of the server", field="unknown")
+    if job.HasField("name"):
+        # Any other name was moved into its column.
+        raise InvalidField("empty; leave it out for a job without a name", field="name")
+    if name:
+        job.name = name
+    return job
+
+
+def _checked_policy(job: job_pb2.Job) -> bytes:
+    refuse_output_fields(job)
+    return job_keys.checked_policy(job)
 
 
 def refuse_output_fields(job: job_pb2.Job) -> None:
@@ -398,69 +382,24 @@ def refuse_output_fields(job: job_pb2.Job) -> None:
             raise InvalidField("set by the server only; leave it unset", field=field)
 
 
-def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
-    if time_ms > now_ms + limits.HORIZON_MS:
-        raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
+def _clear(jobs: Sequence[JobParts], **columns: Sequence[object]) -> None:
+    """Clears each named field in those jobs whose value in the field's column is not empty."""
+    for field, column in columns.items():
+        deque(map(JobParts.ClearField, compress(jobs, column), repeat(field)), maxlen=0)
 
 
-def length_prefixed(data: bytes) -> bytes:
+def _hide(jobs: Sequence[JobParts], **columns: Sequence[str]) -> None:
+    """Like `_clear`, but leaves a placeholder."""
+    for field, column in columns.items():
+        for job in compress(jobs, column):
+            setattr(job, field, _ANY_KEY)
+
+
+def _check_texts(texts: Sequence[str], max_length: int, field: str) -> None:
+    if max(map(len, texts)) > max_length or not "".join(texts).isprintable():
+        for text in texts:
+            validate.check_text(text, max_length, field)
+
+
+def _length_prefixed(data: bytes) -> bytes:
     return _LENGTH.pack(len(data)) + data
-
-
-def _profile(job: job_pb2.Job) -> command_pb2.Profile:
-    settings = job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval"))
-    return command_pb2.Profile.FromString(profile_bytes(settings))
-
-
-def _as_first_asked(requested: job_pb2.Job, stored: job_pb2.Job) -> job_pb2.Job:
-    """Returns the requested job with its delays resolved as they were when the stored job was created."""
-    asked_ms, created_ms = delays.counted_from_ms(requested, stored), stored.create_time.ToMilliseconds()
-    return delays.with_times(requested, asked_ms if abs(asked_ms - created_ms) < limits.SECOND_MS else created_ms)
-
-
-def _schedule_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
-    requested = _every_as_interval(requested)
-    kind = requested.WhichOneof("schedule")
-    if stored.WhichOneof("schedule") != kind:
-        return ["schedule"]
-    if kind == "run_at":
-        return [] if _same_run_at(stored, requested) else ["run_at"]
-    if kind == "dependencies":
-        return [] if list(stored.dependencies.job_ids) == list(requested.dependencies.job_ids) else ["dependencies"]
-    if kind == "cron":
-        return cron_difference(stored, requested, stored.namespace)
-    return _interval_difference(stored, requested)
-
-
-def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
-    before_ms = validate.timestamp_ms(stored.run_at, "run_at")
-    after_ms = validate.timestamp_ms(requested.run_at, "run_at")
-    created_ms = validate.timestamp_ms(stored.create_time, "create_time")
-    # A `run_at` in the past is stored as the current time of the node that receives the request. So if the stored
-    # `run_at` is about the job's creation time, any earlier requested time matches it too.
-    was_past = abs(before_ms - created_ms) <= limits.CLOCK_SKEW_MS and after_ms <= before_ms
-    return before_ms == after_ms or was_past
-
-
-def _every_as_interval(job: job_pb2.Job) -> job_pb2.Job:
-    every = cron_input.every_ms(job.cron.expression) if job.WhichOneof("schedule") == "cron" else None
-    if every is None:
-        return job
-    interval = job_pb2.Job(interval=job_pb2.Interval())
-    interval.interval.every.FromMilliseconds(every)
-    return interval
-
-
-def _interval_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
-    every = requested.interval.every
-    if stored.interval.every != every:
-        return ["interval.every"]
-    if stored.interval.end != requested.interval.end:
-        return ["interval.end"]
-    if requested.interval.HasField("start") and stored.HasField("next_run_time"):
-        every_ms = every.seconds * 1000 + every.nanos // 1_000_000
-        start_ms = validate.timestamp_ms(requested.interval.start, "interval.start")
-        next_ms = validate.timestamp_ms(stored.next_run_time, "next_run_time")
-        if (next_ms - start_ms) % every_ms:
-            return ["interval.start"]
-    return []

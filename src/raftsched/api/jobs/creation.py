@@ -1,7 +1,7 @@
 """Builds the command for a request that creates jobs, for JobService and WorkflowService.
 
-`convert.py` and `packed_batch.py` do the conversion. This module chooses between them, moves expensive conversions to a
-thread, and handles retries of requests that are no longer valid.
+`convert.py` does the conversion. This module moves expensive conversions to a thread, and handles retries of requests
+that are no longer valid.
 """
 
 from collections.abc import Callable, Sequence
@@ -9,15 +9,14 @@ from collections.abc import Callable, Sequence
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
-from raftsched.api.jobs.packed_batch import packed_command
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, or_empty
 from raftsched.state.rules.requests.idempotency_keys import first_used_ms
 from raftsched.v1 import job_pb2
@@ -46,17 +45,22 @@ def convert_request(
     """Validates a create request as of `now_ms`, and returns its command. Raises InvalidField.
 
     `naming` has the job ids that upstream names in the request resolved to, which the command stores for retries (see
-    `names.py`). `level` is the cluster's level; the faster conversion of batches needs level 2.
+    `names.py`). `level` is the cluster's level; the packed form of batches needs level 2.
     """
     request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
-    command = None
-    if isinstance(request, job_pb2.BatchCreateJobsRequest) and len(jobs) > 1 and level >= levels.LEVEL_2:
-        command = packed_command(request, request_id, now_ms, find)
-    if command is None:
+    refuse_own_unknown_fields(request)
+    packed = request.SerializeToString() if len(jobs) > 1 and level >= levels.LEVEL_2 else b""
+    if len(packed) > limits.BATCH_MAX_BYTES:
+        # A packed command has each label key only once, but every job's row stores it again. So its size would not
+        # bound that of the rows.
+        packed = b""
+    try:
+        command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find, packed_from=packed)
+    except RaftschedError:
         refuse_unknown_fields(request)
-        command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
+        raise
     if naming is not None:
         command.naming.CopyFrom(naming)
     if command.ByteSize() > COMMAND_MAX_BYTES:

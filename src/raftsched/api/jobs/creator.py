@@ -1,29 +1,30 @@
 """Carries out the requests that create jobs, whether they arrive by a unary call, by REST or on a stream.
 
-Every request becomes one CreateJobs command, so a single job is a batch of one. Single jobs pass admission control
-first (admission.py), and a round then merges their commands (dispatch/rounds.py).
+Single jobs pass admission control first (admission.py), and a round writes them all with one command
+(dispatch/rounds.py). One-off jobs are converted together (send_batches.py). A job that may need a thread or a read of
+the state is converted as a batch of one.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from raftsched.api.access.key_scope import allowed_queues
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.admission import BYTES_PER_COST, Admission
-from raftsched.api.jobs.convert import job_difference
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command
+from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.equivalent_retries import describes_jobs
 from raftsched.api.jobs.job_keys import batch_cost
 from raftsched.api.jobs.lifecycle import single_job_field
-from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.messages import fill_job, job_message
 from raftsched.api.jobs.names import resolve_upstreams
+from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
-from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (
@@ -33,9 +34,8 @@ from raftsched.model.errors import (
     NodeTooOld,
     RaftschedError,
 )
-from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import JobsCreated, KeyConflict, Rejected, Result
-from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
 
 # A call yields to the event loop after this many sends, which take a millisecond or two.
@@ -44,15 +44,6 @@ _YIELD_EVERY = 50
 _ONE_OFF = ("run_at", "delay")
 
 T = TypeVar("T")
-Outcome = job_pb2.CreateJobResponse | RaftschedError
-
-
-class Send(NamedTuple):
-    """A request for one job. Its trace context applies if the call has none. For `id_only`, see job.proto."""
-
-    request: job_pb2.CreateJobRequest
-    trace: str = ""
-    id_only: bool = False
 
 
 class Creator:
@@ -63,81 +54,73 @@ class Creator:
         self._core = gate.core
         self._wall_ms = wall_ms
         self._admission = Admission()
+        self._batches = SendBatches(gate, wall_ms)
 
     async def create_all(self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext) -> JobsCreated:
         """Creates all jobs or none. Raises IdempotencyConflict, NameTaken, InvalidField, and the gate's errors."""
         command = await self._convert(request, request.jobs, context)
-        await self._prepare_keys([command], request.jobs, context)
+        if command.create_jobs.HasField("job_keys"):
+            _restrict_keys(command, await self._key_queues(request.jobs, context))
         result = await self._gate.submit(command, context, ops=batch_cost(command.create_jobs, request.jobs))
         if isinstance(result, KeyConflict):
             return await self._repeated(request.jobs, result, context, batch=True)
         assert isinstance(result, JobsCreated)
         return result
 
-    async def create_each(self, sends: Sequence[Send], context: RpcContext) -> list[Outcome]:
-        """Returns the outcome of each send. Sends with the same job key take effect in order.
+    async def create_each(
+        self, sends: Sequence[Send], responses: Sequence[job_pb2.CreateJobResponse], context: RpcContext
+    ) -> dict[int, RaftschedError]:
+        """Fills in the response of each send that succeeds, and returns the errors of the others by their position.
 
-        Raises only errors that concern the whole call, such as TooManyRequests.
+        Sends with the same job key take effect in order. Raises only errors that concern the whole call, such as
+        TooManyRequests.
         """
-        cost = len(sends) + sum([send.request.ByteSize() for send in sends]) // BYTES_PER_COST
-        await self._admission.enter(sends[0].request.job.namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
+        jobs, size_bytes, has_keys, are_one_offs = [send.request.job for send in sends], 0, False, True
+        for job in jobs:
+            size_bytes += job.ByteSize()
+            has_keys |= bool(job.key)
+            are_one_offs &= job.WhichOneof("schedule") in _ONE_OFF
+        cost = len(sends) + size_bytes // BYTES_PER_COST
+        await self._admission.enter(jobs[0].namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
         try:
-            results = await self._submit_each(sends, context)
+            queues = await self._key_queues(jobs, context) if has_keys else ()
+            if are_one_offs and not self._gate.may_refuse():
+                applied = await self._batches.submit(sends, queues, context)
+            else:
+                applied = await self._submit_each(sends, queues, context)
         finally:
             self._admission.leave(cost)
-        outcomes = []
+        errors = {}
         for at, send in enumerate(sends):
             if at and not at % _YIELD_EVERY:
                 await asyncio.sleep(0)
-            if isinstance(outcome := await self._outcome(send, *results[at], context), RaftschedError):
-                outcome.field = single_job_field(outcome.field)
-            outcomes.append(outcome)
-        return outcomes
+            if error := await self._respond(send, *applied[at], responses[at], context):
+                error.field = single_job_field(error.field)
+                errors[at] = error
+        return errors
 
-    async def _submit_each(
-        self, sends: Sequence[Send], context: RpcContext
-    ) -> dict[int, tuple[Result, JobRecord | None]]:
-        """Returns each send's result by its position, with the job unless all callers want only ids."""
-        results: dict[int, tuple[Result, JobRecord | None]] = {}
-        commands: dict[int, command_pb2.Command] = {}
-        for at, converted in sorted((await self._convert_each(sends, context)).items()):
-            if isinstance(converted, RaftschedError):
-                results[at] = Rejected(converted), None
-            else:
-                converted.trace = sends[at].trace
-                commands[at] = converted
-        await self._prepare_keys(commands.values(), (sends[at].request.job for at in commands), context)
+    async def _submit_each(self, sends: Sequence[Send], queues: Sequence[str], context: RpcContext) -> list[Applied]:
+        converted: list[command_pb2.Command | RaftschedError] = []
+        for start in range(0, len(sends), _YIELD_EVERY):
+            # Conversions may wait, for example for a read barrier, which they share by running concurrently.
+            some = sends[start : start + _YIELD_EVERY]
+            converted += await asyncio.gather(*[_or_error(self._convert_send, one, queues, context) for one in some])
+        commands = {at: one for at, one in enumerate(converted) if isinstance(one, command_pb2.Command)}
         for at, refusal in zip([*commands], await self._gate.refusals([*commands.values()], context), strict=True):
             if refusal is not None:
-                results[at] = Rejected(refusal), None
+                converted[at] = refusal
                 del commands[at]
-        read = _read_repeated if all(send.id_only for send in sends) else read_created
-        results.update(zip(commands, await self._gate.submit_many([*commands.values()], read, context), strict=True))
-        return results
+        read = partial(read_created, id_only=all(send.id_only for send in sends))
+        applied = iter(await self._gate.submit_many([*commands.values()], read, context))
+        return [(Rejected(one), None) if isinstance(one, RaftschedError) else next(applied) for one in converted]
 
-    async def _convert_each(
-        self, sends: Sequence[Send], context: RpcContext
-    ) -> dict[int, command_pb2.Command | RaftschedError]:
-        converted: dict[int, command_pb2.Command | RaftschedError] = {}
-        now_ms = self._wall_ms()
-        for start in range(0, len(sends), _YIELD_EVERY):
-            if start:
-                await asyncio.sleep(0)
-            # These conversions may wait, for example for a read barrier, which they share by running concurrently.
-            waiting = {}
-            for at, send in enumerate(sends[start : start + _YIELD_EVERY], start):
-                if not (request := send.request).HasField("job"):
-                    converted[at] = InvalidField("A job is required.", field="job")
-                elif request.job.WhichOneof("schedule") not in _ONE_OFF:
-                    waiting[at] = _or_error(self._convert, request, [request.job], context)
-                else:
-                    try:
-                        converted[at] = convert_request(request, now_ms, no_calendar)
-                    except RaftschedError as error:
-                        converted[at] = error.with_traceback(None)
-            if waiting:
-                converted.update(zip(waiting, await asyncio.gather(*waiting.values()), strict=True))
-        return converted
+    async def _convert_send(self, send: Send, queues: Sequence[str], context: RpcContext) -> command_pb2.Command:
+        if not send.request.HasField("job"):
+            raise InvalidField("A job is required.", field="job")
+        command = await self._convert(send.request, [send.request.job], context)
+        command.trace = send.trace
+        _restrict_keys(command, queues)
+        return command
 
     async def _convert(
         self,
@@ -149,19 +132,21 @@ class Creator:
         convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
         return await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
 
-    async def _prepare_keys(
-        self, commands: Iterable[command_pb2.Command], jobs: Iterable[job_pb2.Job], context: RpcContext
-    ) -> None:
-        """If any of the commands has job keys, waits for their level, and restricts them to the caller's queues."""
-        if keyed := [one.create_jobs.job_keys for one in commands if one.create_jobs.HasField("job_keys")]:
-            # If the level stays too low, the gate refuses only the commands with keys.
-            with suppress(NodeTooOld):
-                await require_level(levels.LEVEL_4, self._gate, context)
-            if queues := await allowed_queues(self._gate, context, jobs):
-                for policy in (policy for one in keyed for policy in one.policies):
-                    policy.queues.extend(queues)
+    async def _key_queues(self, jobs: Sequence[job_pb2.Job], context: RpcContext) -> Sequence[str]:
+        """Waits for the level of job keys, and returns the queues to which the caller's keys are restricted."""
+        # If the level stays too low, the gate refuses only the commands with keys.
+        with suppress(NodeTooOld):
+            await require_level(levels.LEVEL_4, self._gate, context)
+        return await allowed_queues(self._gate, context, jobs)
 
-    async def _outcome(self, send: Send, result: Result, job: JobRecord | None, context: RpcContext) -> Outcome:
+    async def _respond(
+        self,
+        send: Send,
+        result: Result,
+        job: JobRecord | None,
+        response: job_pb2.CreateJobResponse,
+        context: RpcContext,
+    ) -> RaftschedError | None:
         if isinstance(result, Rejected):
             return result.error
         if isinstance(result, KeyConflict):
@@ -174,9 +159,16 @@ class Creator:
         if job is None and (result.existed or not send.id_only):
             message = "The job of this request was created, and has been removed since."
             return JobNotFound(message, job_id=str(result.job_ids[0]))
-        shown = job_pb2.Job(id=result.job_ids[0]) if job is None or send.id_only else job_message(job)
-        index = self._gate.response_index
-        return job_pb2.CreateJobResponse(job=shown, existed=result.existed, merged=any(result.merged), index=index)
+        if job is None or send.id_only:
+            response.job.id = result.job_ids[0]
+        else:
+            fill_job(response.job, job)
+        response.existed, response.merged, response.index = (
+            result.existed,
+            any(result.merged),
+            self._gate.response_index,
+        )
+        return None
 
     async def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, context: RpcContext, *, batch: bool
@@ -239,16 +231,9 @@ class Creator:
         return None
 
 
-def read_created(view: View, result: Result) -> JobRecord | None:
-    """Returns the job that a one-job command, or an earlier one with its request id, created or was merged into."""
-    if not isinstance(result, JobsCreated):
-        return None
-    return (get_job if result.existed or any(result.merged) else get_job_as_created)(view, result.job_ids[0])
-
-
-def _read_repeated(view: View, result: Result) -> JobRecord | None:
-    """Like `read_created`, but only for a retry, which fails if its job has been removed."""
-    return read_created(view, result) if isinstance(result, JobsCreated) and result.existed else None
+def _restrict_keys(command: command_pb2.Command, queues: Sequence[str]) -> None:
+    for policy in command.create_jobs.job_keys.policies:
+        policy.queues.extend(queues)
 
 
 async def _or_error(call: Callable[..., Awaitable[T]], *arguments: object) -> T | RaftschedError:

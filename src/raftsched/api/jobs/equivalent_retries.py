@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from raftsched.api.calls.validate import timestamp_ms
 from raftsched.api.jobs import delays
-from raftsched.api.jobs.convert import job_difference
+from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.messages import job_message
 from raftsched.model import levels, limits
 from raftsched.state.queries.jobs import JobRecord, get_job

@@ -11,9 +11,9 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.convert import future_or_now_ms
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.names import resolve_job
+from raftsched.api.jobs.new_schedules import future_or_now_ms
 from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions

@@ -23,6 +23,7 @@ from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import attempt_rows, families
 from raftsched.store.executions.note_rows import ProgressRow
+from raftsched.store.jobs import profile_rows
 from raftsched.store.jobs.step_names import StepName
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
@@ -46,6 +47,10 @@ def _time_field(time_ms: int) -> dict[str, int]:
     return {"seconds": time_ms // 1000, "nanos": time_ms % 1000 * 1_000_000}
 
 
+def _set_time(field: Timestamp, time_ms: int) -> None:
+    field.seconds, field.nanos = time_ms // 1000, time_ms % 1000 * 1_000_000
+
+
 def _optional_time_field(time_ms: int) -> dict[str, int] | None:
     return _time_field(time_ms) if time_ms else None
 
@@ -67,10 +72,7 @@ def _jitter_mode(profile: command_pb2.Profile) -> job_pb2.JitterMode:
 
 @lru_cache(maxsize=1_024)
 def _settings(serialized_profile: bytes) -> bytes:
-    """Returns a serialized Job with only the fields that come from the profile.
-
-    Cached, since many jobs share a profile.
-    """
+    """Returns a serialized Job with only the fields that come from a profile's shared settings."""
     profile = command_pb2.Profile.FromString(serialized_profile)
     job = job_pb2.Job(
         namespace=profile.namespace,
@@ -80,7 +82,6 @@ def _settings(serialized_profile: bytes) -> bytes:
         jitter_mode=_jitter_mode(profile),
         retry=_retry_policy(profile),
         retention=_retention(profile),
-        concurrency_key=profile.concurrency_key,
         concurrency_limit=profile.concurrency_limit,
         concurrency_rate_per_s=profile.concurrency_rate / 1000,
     )
@@ -90,23 +91,29 @@ def _settings(serialized_profile: bytes) -> bytes:
 
 def job_message(record: JobRecord) -> job_pb2.Job:
     """Returns the full Job, including output-only fields. Settings that the caller omitted show their defaults."""
+    fill_job(job := job_pb2.Job(), record)
+    return job
+
+
+def fill_job(job: job_pb2.Job, record: JobRecord) -> None:
+    """Like `job_message`, into an empty message. That saves copying it into a response."""
     row, profile, schedule = record.row, record.profile, record.schedule
-    job = job_pb2.Job(
-        id=record.id,
-        name=row.name or None,
-        payload=record.payload,
-        labels=row.labels or None,
-        state=cast("job_pb2.JobState", record.state),
-        create_time=_time_field(row.created_ms),
-        last_execution_id=row.last_execution,
-        cancel_time=_optional_time_field(row.cancelled_ms),
-        etag=record.etag,
-        pause_note=record.pause_note,
-        pause_time=_optional_time_field(record.paused_ms or record.completed_paused_ms),
-        workflow_id=record.workflow,
-        parent=_parent(record.parent),
-    )
-    job.MergeFromString(_settings(profile.SerializeToString()))
+    job.MergeFromString(_settings(profile_rows.split(profile.SerializeToString())[0]))
+    job.tenant, job.concurrency_key = profile.tenant, profile.concurrency_key
+    job.id, job.payload, job.etag, job.pause_note = record.id, record.payload, record.etag, record.pause_note
+    job.state = cast("job_pb2.JobState", record.state)
+    job.last_execution_id, job.workflow_id = row.last_execution, record.workflow
+    _set_time(job.create_time, row.created_ms)
+    if row.name:
+        job.name = row.name
+    if row.labels:
+        job.labels.update(row.labels)
+    if row.cancelled_ms:
+        _set_time(job.cancel_time, row.cancelled_ms)
+    if paused_ms := record.paused_ms or record.completed_paused_ms:
+        _set_time(job.pause_time, paused_ms)
+    if parent := _parent(record.parent):
+        job.parent.CopyFrom(parent)
     if record.key:
         job.key, job.sends = record.key, record.sends
     if record.step is not None:
@@ -116,14 +123,13 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
         job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
     elif schedule is None:
-        job.run_at.CopyFrom(timestamp(row.scheduled_for_ms))
+        _set_time(job.run_at, row.scheduled_for_ms)
     else:
         _describe_recurrence(job, profile, schedule)
     if record.waits:
-        job.next_run_time.CopyFrom(timestamp(row.scheduled_for_ms))
+        _set_time(job.next_run_time, row.scheduled_for_ms)
     if record.last_execution_row is not None:
         job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row)))
-    return job
 
 
 def _parent(family: families.Family | None) -> job_pb2.Parent | None:

@@ -22,12 +22,13 @@ from raftsched.api.calls.trace_context import joined_trace
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.creator import Creator, Outcome, Send
+from raftsched.api.jobs.creator import Creator
 from raftsched.api.jobs.job_keys import cancel_command
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import counts_message, job_message
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job
+from raftsched.api.jobs.send_batches import Send
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
@@ -66,42 +67,47 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self._creator = Creator(gate, wall_ms)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
-        (outcome,) = await self._creator.create_each([Send(request)], context)
-        if isinstance(outcome, RaftschedError):
+        response = job_pb2.CreateJobResponse()
+        if errors := await self._creator.create_each([Send(request)], [response], context):
             # The callers of one round may share an error.
-            raise copy.copy(outcome)
-        return outcome
+            raise copy.copy(errors[0])
+        return response
 
     async def BulkCreateJobs(
         self, request: job_pb2.BulkCreateJobsRequest, context: RpcContext
     ) -> job_pb2.BulkCreateJobsResponse:
         refuse_own_unknown_fields(request)
         _check_count(request.requests, "requests")
-        began_s = monotonic()
-        outcomes = await self._creator.create_each([Send(one) for one in request.requests], context)
-        return job_pb2.BulkCreateJobsResponse(
-            outcomes=[_logged(one, context, _BULK_METHOD, began_s) for one in outcomes]
-        )
+        began_s, response = monotonic(), job_pb2.BulkCreateJobsResponse()
+        sends = [Send(one) for one in request.requests]
+        errors = await self._creator.create_each(sends, [response.outcomes.add().created for _ in sends], context)
+        for at, error in errors.items():
+            _refuse(response.outcomes[at], error, context, _BULK_METHOD, began_s)
+        return response
 
     async def SendJobs(self, request: job_pb2.SendJobsRequest, context: RpcContext) -> job_pb2.SendJobsResponse:  # type: ignore[override]
         """Handles one message of the stream; see api/calls/send_streams.py."""
         refuse_own_unknown_fields(request)
-        _check_count(request.sends, "sends")
-        began_s, call = monotonic(), call_of(context)
-        admitted: dict[int, Send] = {}
-        outcomes: dict[int, Outcome] = {}
-        for at, send in enumerate(request.sends):
+        _check_count(sends := request.sends[:], "sends")
+        began_s, call, response = monotonic(), call_of(context), job_pb2.SendJobsResponse()
+        admitted, outcomes = [], []
+        for send in sends:
+            outcome = response.outcomes.add()
             try:
                 refuse_own_unknown_fields(send)
                 if call is not None:
                     await call.guard.admit_part(call, send.request)
-                admitted[at] = Send(send.request, joined_trace(send.traceparent, send.tracestate), send.id_only)
             except RaftschedError as error:
-                outcomes[at] = error.with_traceback(None)
+                _refuse(outcome, error, context, SEND_JOBS, began_s)
+            else:
+                trace = send.traceparent and joined_trace(send.traceparent, send.tracestate)
+                admitted.append(Send(send.request, trace, send.id_only))
+                outcomes.append(outcome)
         if admitted:
-            outcomes.update(zip(admitted, await self._creator.create_each([*admitted.values()], context), strict=True))
-        in_order = [_logged(outcomes[at], context, SEND_JOBS, began_s) for at in range(len(outcomes))]
-        return job_pb2.SendJobsResponse(outcomes=in_order)
+            errors = await self._creator.create_each(admitted, [one.created for one in outcomes], context)
+            for at, failure in errors.items():
+                _refuse(outcomes[at], failure, context, SEND_JOBS, began_s)
+        return response
 
     async def BatchCreateJobs(
         self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext
@@ -216,12 +222,12 @@ def _check_count(requests: Sequence[object], field: str) -> None:
         )
 
 
-def _logged(outcome: Outcome, context: RpcContext, method: str, began_s: float) -> job_pb2.CreateOutcome:
-    """Returns the outcome's message, and writes an error to the access log."""
-    if not isinstance(outcome, RaftschedError):
-        return job_pb2.CreateOutcome(created=outcome)
-    log_refusal(context, method, began_s, outcome)
-    return job_pb2.CreateOutcome(error=outcome_error(outcome))
+def _refuse(
+    outcome: job_pb2.CreateOutcome, error: RaftschedError, context: RpcContext, method: str, began_s: float
+) -> None:
+    """Writes an error to the outcome, and to the access log."""
+    log_refusal(context, method, began_s, error)
+    outcome.error.CopyFrom(outcome_error(error))
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:

@@ -51,8 +51,7 @@ def create_workflow_command(
         except RaftschedError as error:
             error.field = f"nodes[{number}].job.{error.field}"
             raise
-    builder.add_nodes(names)
-    return builder.finish(nodes[0].job.namespace or DEFAULT_NAMESPACE, request_id)
+    return builder.finish(nodes[0].job.namespace or DEFAULT_NAMESPACE, request_id, nodes=names)
 
 
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:

@@ -477,14 +477,28 @@ class CreateMany(_message.Message):
     def __init__(self, requests: _Optional[_Iterable[_Union[CreateRequest, _Mapping]]] = ...) -> None: ...
 
 class CreateRequest(_message.Message):
-    __slots__ = ("create", "trace", "audit")
-    CREATE_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("job", "key", "fingerprint", "profile", "schedule", "is_delayed", "job_key", "key_policy", "trace", "audit")
+    JOB_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    PROFILE_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    IS_DELAYED_FIELD_NUMBER: _ClassVar[int]
+    JOB_KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_POLICY_FIELD_NUMBER: _ClassVar[int]
     TRACE_FIELD_NUMBER: _ClassVar[int]
     AUDIT_FIELD_NUMBER: _ClassVar[int]
-    create: CreateJobs
+    job: NewJob
+    key: bytes
+    fingerprint: bytes
+    profile: bytes
+    schedule: bytes
+    is_delayed: bool
+    job_key: str
+    key_policy: bytes
     trace: str
-    audit: _audit_pb2.AuditRecord
-    def __init__(self, create: _Optional[_Union[CreateJobs, _Mapping]] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ...) -> None: ...
+    audit: bytes
+    def __init__(self, job: _Optional[_Union[NewJob, _Mapping]] = ..., key: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ..., profile: _Optional[bytes] = ..., schedule: _Optional[bytes] = ..., is_delayed: bool = ..., job_key: _Optional[str] = ..., key_policy: _Optional[bytes] = ..., trace: _Optional[str] = ..., audit: _Optional[bytes] = ...) -> None: ...
 
 class CreateEach(_message.Message):
     __slots__ = ("create", "keys", "fingerprints")

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import FATAL, InvalidField, RaftschedError
 from raftsched.state.commands.create import CheckedJobs, check_create, write_create
@@ -23,16 +25,14 @@ from raftsched.v1 import audit_pb2
 
 # More would delay the commands behind this one in the log.
 MAX_REQUESTS = 2_500
+_KEY_BYTES = 32
 
 
 class _Request(NamedTuple):
     position: int
-    create: command_pb2.CreateJobs
+    asked: command_pb2.CreateRequest
     job: command_pb2.NewJob
-    # The request id as it is stored.
     key: bytes
-    trace: str
-    record: audit_pb2.AuditRecord
 
 
 def is_single(create: command_pb2.CreateJobs) -> bool:
@@ -46,6 +46,23 @@ def is_single(create: command_pb2.CreateJobs) -> bool:
     return bool(create.key) and len(create.fingerprint) == FINGERPRINT_BYTES
 
 
+def request_of(command: command_pb2.Command) -> command_pb2.CreateRequest:
+    """Returns the request that stands for a command whose CreateJobs `is_single`."""
+    create = command.create_jobs
+    return command_pb2.CreateRequest(
+        job=create.jobs[0],
+        key=keys.idempotency(create.key_namespace, create.key),
+        fingerprint=create.fingerprint,
+        profile=create.profiles[0],
+        schedule=b"".join([one.SerializeToString() for one in create.schedules]),
+        is_delayed=0 in create.delayed,
+        job_key="".join(create.job_keys.keys),
+        key_policy=b"".join([one.SerializeToString() for one in create.job_keys.policies]),
+        trace=command.trace,
+        audit=command.audit.SerializeToString(),
+    )
+
+
 def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) -> CreatedEach:
     """Raises InvalidField only if the command itself is malformed."""
     if len(command.requests) > min(MAX_REQUESTS, context.spare_tokens):
@@ -54,17 +71,27 @@ def apply_create_many(context: ApplyContext, command: command_pb2.CreateMany) ->
     repeating: list[_Request] = []
     seen: set[bytes | str] = set()
     for position, asked in enumerate(command.requests):
-        if not is_single(create := asked.create):
-            raise InvalidField("must have one job and a request id", field=f"requests[{position}].create")
-        key = keys.idempotency(create.key_namespace, create.key)
-        one = _Request(position, create, create.jobs[0], key, asked.trace, asked.audit)
-        unique = key, one.job.name or key
+        one = _Request(position, asked, asked.job, asked.key)
+        if (len(one.key), len(asked.fingerprint)) != (_KEY_BYTES, FINGERPRINT_BYTES) or one.job.upstream_positions:
+            raise InvalidField("must have a request id, and refer to no other request", field=f"requests[{position}]")
+        unique = one.key, one.job.name or one.key
         (first if seen.isdisjoint(unique) else repeating).append(one)
         seen.update(unique)
+    _check_nested(command.requests)
     creation = _Creation(context)
     for requests in (first, *([one] for one in repeating)):
         creation.create(requests)
     return CreatedEach([creation.results[position] for position in range(len(command.requests))])
+
+
+def _check_nested(requests: Sequence[command_pb2.CreateRequest]) -> None:
+    try:
+        for schedule, policy, record in {(one.schedule, one.key_policy, one.audit) for one in requests}:
+            command_pb2.NewSchedule.FromString(schedule)
+            command_pb2.KeyPolicy.FromString(policy)
+            audit_pb2.AuditRecord.FromString(record)
+    except DecodeError:
+        raise InvalidField("has a malformed schedule, key policy or audit record", field="requests") from None
 
 
 class _Creation:
@@ -79,7 +106,7 @@ class _Creation:
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
         for one in requests:
             if one.key in known:
-                self.results[one.position] = known[one.key].result_for(one.create.fingerprint)
+                self.results[one.position] = known[one.key].result_for(one.asked.fingerprint)
         if not (new := [one for one in requests if one.key not in known]):
             return
         if isinstance(checked := self._check(new), CheckedJobs):
@@ -95,7 +122,7 @@ class _Creation:
 
     def _check(self, requests: Sequence[_Request]) -> CheckedJobs | Rejected:
         try:
-            return check_create(self._context, _joined(requests), traces=[one.trace for one in requests])
+            return check_create(self._context, _joined(requests), traces=[one.asked.trace for one in requests])
         except FATAL:
             raise
         except RaftschedError as error:
@@ -111,23 +138,25 @@ class _Creation:
         ]
         pairs = [*zip(requests, made, strict=True)]
         self.results.update({one.position: result for one, result in pairs})
-        known = [Known(one.create.fingerprint, result.job_ids, result.merged) for one, result in pairs]
+        known = [Known(one.asked.fingerprint, result.job_ids, result.merged) for one, result in pairs]
         idempotency_keys.remember_each(context, [one.key for one in requests], known)
         # Adjacent requests with the same caller, namespace and name share an audit record.
-        for (record, schedule), run in groupby(pairs, lambda pair: (pair[0].record, pair[0].job.schedule)):
+        for (audited, has_schedule), run in groupby(
+            pairs, lambda one: (one[0].asked.audit, bool(one[0].asked.schedule))
+        ):
             results = [result for _, result in run]
             new_jobs = range(newest_job + 1, newest_job + 1 + sum(not result.merged for result in results))
             newest_job += len(new_jobs)
-            if record.action:
+            if (record := audit_pb2.AuditRecord.FromString(audited)).action:
                 context.use_tokens(1)
-                audit.record_creates(context, record, new_jobs, results, has_schedule=bool(schedule))
+                audit.record_creates(context, record, new_jobs, results, has_schedule=has_schedule)
         context.flush()
 
 
 def _may_conflict(one: _Request) -> bool:
     """Whether a well-formed request can fail because of other jobs, or of calendars."""
-    is_restricted = any(policy.queues for policy in one.create.job_keys.policies)
-    return is_restricted or bool(one.job.name or one.job.schedule or one.job.upstreams)
+    is_restricted = command_pb2.KeyPolicy.FromString(one.asked.key_policy).queues
+    return bool(is_restricted or one.job.name or one.asked.schedule or one.job.upstreams)
 
 
 def _joined(requests: Sequence[_Request]) -> command_pb2.CreateJobs:
@@ -136,14 +165,11 @@ def _joined(requests: Sequence[_Request]) -> command_pb2.CreateJobs:
     profiles: dict[bytes, int] = {}
     schedules: dict[bytes, int] = {}
     for job, one in zip(joined.jobs, requests, strict=True):
-        job.profile = profiles.setdefault(one.create.profiles[0], len(profiles))
-        if job.schedule:
-            job.schedule = 1 + schedules.setdefault(one.create.schedules[0].SerializeToString(), len(schedules))
+        job.profile = profiles.setdefault(one.asked.profile, len(profiles))
+        job.schedule = 1 + schedules.setdefault(schedule, len(schedules)) if (schedule := one.asked.schedule) else 0
     joined.profiles.extend(profiles)
     joined.schedules.extend(map(command_pb2.NewSchedule.FromString, schedules))
-    joined.delayed.extend([at for at, one in enumerate(requests) if 0 in one.create.delayed])
-    if any(one.create.HasField("job_keys") for one in requests):
-        keyed = [one.create.job_keys for one in requests]
-        policies = [one.policies[0].SerializeToString() if one.keys else b"" for one in keyed]
-        set_keys(joined, [one.keys[0] if one.keys else "" for one in keyed], policies)
+    joined.delayed.extend([at for at, one in enumerate(requests) if one.asked.is_delayed])
+    if any(job_keys := [one.asked.job_key for one in requests]):
+        set_keys(joined, job_keys, [one.asked.key_policy for one in requests])
     return joined

@@ -3,6 +3,7 @@
 A job's settings are in its profile, an interned row that all jobs with the same settings share.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -88,6 +89,17 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
     if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, job_key) is None:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, last_execution=keys.NO_EXECUTION)
     return job_record(view, job, job_row)
+
+
+def get_one_offs_as_created(view: View, requests: Mapping[int, command_pb2.CreateRequest]) -> dict[int, JobRecord]:
+    """Like `get_job_as_created` for one-offs without job keys, by id. Their requests save all reads but one."""
+    records = {}
+    for job_key, job_row in job_table.get_many(view, map(keys.pack_id, requests)):
+        row, request = rows.JobRow.unpack(job_row), requests[job := keys.unpack_id(job_key)]
+        row.state, row.last_execution, payload = rows.JOB_WAITING, 0, request.job.payload
+        profile, etag = command_pb2.Profile.FromString(request.profile), etag_of(job_row, payload, 0)
+        records[job] = JobRecord(job, row, job_pb2.JOB_STATE_SCHEDULED, profile, None, payload, etag=etag)
+    return records
 
 
 def waiting_job_of_key(view: View, namespace: str, handler: str, key: str) -> int:

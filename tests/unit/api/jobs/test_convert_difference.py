@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.jobs.convert import job_difference
+from raftsched.api.jobs.difference import job_difference
 from raftsched.v1 import job_pb2
 
 CREATED_S = 1_767_225_600

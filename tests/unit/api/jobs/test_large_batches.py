@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.api.calls.abandonment import run_until_abandoned
-from raftsched.api.jobs import convert
+from raftsched.api.jobs import new_schedules
 from raftsched.api.jobs.creation import convert_request
 from raftsched.client import Client, JobSpec, NameTaken
 from raftsched.internal.v1 import command_pb2
@@ -39,7 +39,7 @@ async def test_many_settings_are_interned_ahead_and_swept_if_the_batch_is_refuse
 async def test_many_schedules_get_short_tick_tables_that_are_extended(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(convert, "COMMAND_MAX_TICKS", 30)
+    monkeypatch.setattr(new_schedules, "COMMAND_MAX_TICKS", 30)
     core, end = harness.core, harness.now + timedelta(hours=10)
     await harness.client.create_many([JobSpec("h", cron=f"{minute} * * * *", end=end) for minute in range(10)])
     assert core.machine.view().entries(core.store.tables.ticks) == 30
@@ -51,7 +51,7 @@ async def test_recreated_schedules_keep_their_unswept_ticks(harness: Harness, mo
     for job in await harness.client.create_many(specs):
         await harness.client.cancel(job)
     before = core.machine.view().entries(core.store.tables.ticks)
-    monkeypatch.setattr(convert, "COMMAND_MAX_TICKS", 30)
+    monkeypatch.setattr(new_schedules, "COMMAND_MAX_TICKS", 30)
     await harness.client.create_many(specs)
     assert core.machine.view().entries(core.store.tables.ticks) == before > 30
     assert len(core.machine.schedules_to_extend(core.now_ms + 3 * limits.DAY_MS)) == 10

@@ -1,4 +1,4 @@
-"""A batch that is converted by columns has the same effect, fingerprint and errors as one converted job by job."""
+"""The packed form of a batch has the same effect and fingerprint as the form with a message for each job."""
 
 import cProfile
 import random
@@ -12,13 +12,16 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.jobs.convert import CommandBuilder, parts_of
 from raftsched.api.jobs.creation import convert_request
+from raftsched.api.schedules import cached_crons
 from raftsched.api.schedules.cached_crons import PERIOD_MS
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.create_many import request_of
 from raftsched.state.results import JobsCreated, Rejected
 from raftsched.store.jobs.job_table import PAGE_IDS
 from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
@@ -76,6 +79,17 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
             assert one.machine.digest == other.machine.digest
 
 
+def test_sends_that_are_converted_together_equal_those_that_are_converted_alone() -> None:
+    rng, builder = random.Random(1), CommandBuilder(START_MS, allows_keys=True)
+    jobs = [one for one in (any_job(rng) for _ in range(200)) if one.WhichOneof("schedule") in ("run_at", "delay")]
+    jobs += [job(key="ä"), job(key="a", if_waiting=2), job(key="a", max_delay={})]
+    builder.add_all(parts_of(jobs))
+    for one, together in zip(jobs, builder.finish_each(command_pb2.CreateMany()), strict=True):
+        alone = request_of(command_pb2.Command(create_jobs=command([one], 2)))
+        alone.ClearField("key")
+        assert together == alone
+
+
 def test_both_forms_have_the_same_job_keys() -> None:
     rng = random.Random(1)
     policies: list[dict[str, Any]] = [{}, {"if_waiting": 2}, {"if_running": 3}, {"max_delay": {}}]
@@ -103,7 +117,9 @@ def test_a_job_with_a_tenant_and_a_key_of_its_own_is_checked_with_few_calls() ->
     assert sum(entry.callcount for entry in profiler.getstats()) / count < 16
 
 
-def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job() -> None:
+def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     rng = random.Random(1)
     expressions = ("* * * * * *", "*  * * * *", "* * * * *", "2 * * * *", "30 2 * * *", "2 8 * * 6", "0 0 29 2 *")
     crons: list[dict[str, Any]] = [
@@ -115,9 +131,10 @@ def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job
     ]
     request = job_pb2.BatchCreateJobsRequest(jobs=[job(run_at=None, cron=cron) for cron in crons], request_id="key")
     for later_ms in (-1, 0, 1, 60_000, 120_000, PERIOD_MS - 1, *(rng.randrange(2 * PERIOD_MS) for _ in range(20))):
-        singly, packed = (
-            convert_request(request, START_MS + later_ms, no_calendar, level=level).create_jobs for level in (1, 2)
-        )
+        packed = convert_request(request, START_MS + later_ms, no_calendar, level=2).create_jobs
+        with monkeypatch.context() as without_cache:
+            without_cache.setattr(cached_crons, "_MOST_BYTES", 0)
+            singly = convert_request(request, START_MS + later_ms, no_calendar).create_jobs
         assert packed.packed.schedules[:] == [one.schedule for one in singly.jobs]
         assert (packed.schedules[:], packed.fingerprint) == (singly.schedules[:], singly.fingerprint)
 

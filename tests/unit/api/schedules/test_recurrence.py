@@ -6,7 +6,8 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.jobs.convert import create_jobs_command, job_difference
+from raftsched.api.jobs.convert import create_jobs_command
+from raftsched.api.jobs.difference import job_difference
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.zones import database_version

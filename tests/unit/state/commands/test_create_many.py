@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.internal.v1.command_pb2 import Command, CreateJobs, CreateMany, CreateRequest, Entry
+from raftsched.internal.v1.command_pb2 import Command, CreateJobs, CreateMany, Entry
 from raftsched.model.errors import InvalidField, NameTaken
+from raftsched.state.commands.create_many import request_of
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected, Result
@@ -17,10 +18,10 @@ from tests.unit.state.support.machines import START_MS, Node, create_command
 
 
 def many(*creates: CreateJobs) -> CreateMany:
-    return CreateMany(requests=[CreateRequest(create=create) for create in creates])
+    return CreateMany(requests=[request_of(Command(create_jobs=create)) for create in creates])
 
 
-def any_request(rng: random.Random, slot: int) -> CreateRequest:
+def any_request(rng: random.Random, slot: int) -> Command:
     """Returns a request that may repeat the id or the name of an earlier one with this slot."""
     settings = {
         "key": f"{slot} {rng.randrange(8)}",
@@ -49,7 +50,7 @@ def any_request(rng: random.Random, slot: int) -> CreateRequest:
         "name": create.jobs[0].name,
         "caller": {"name": str(slot)},
     }
-    return CreateRequest(create=create, trace=rng.choice(["", f"trace {rng.random()}"]), audit=record)
+    return Command(create_jobs=create, trace=rng.choice(["", f"trace {rng.random()}"]), audit=record)
 
 
 def outcome(result: Result) -> object:
@@ -80,8 +81,8 @@ def test_requests_together_have_the_effects_of_requests_alone(tmp_path: Path, se
         assert alone.create() == together.create()
         for _ in range(8):
             requests = [any_request(rng, slot) for slot in range(rng.randint(1, 25))]
-            expected = [alone.do(Command(create_jobs=one.create, trace=one.trace, audit=one.audit)) for one in requests]
-            results = together.want(CreatedEach, CreateMany(requests=requests)).results
+            expected = [alone.do(one) for one in requests]
+            results = together.want(CreatedEach, CreateMany(requests=map(request_of, requests))).results
             assert [*map(outcome, results)] == [*map(outcome, expected)]
             assert alone.fire() == together.fire()
         assert visible(together) == visible(alone)
@@ -112,6 +113,8 @@ def test_a_second_copy_of_the_command_does_not_create_a_refused_job(node: Node) 
     assert node.machine.counters.jobs == 2
 
 
-@pytest.mark.parametrize("create", [create_command(), create_command(2, key="b"), CreateJobs()])
-def test_a_malformed_command_changes_nothing(node: Node, create: CreateJobs) -> None:
-    node.refused(InvalidField, many(create_command(key="a"), create))
+@pytest.mark.parametrize("field", ["key", "fingerprint", "schedule", "key_policy", "audit"])
+def test_a_malformed_command_changes_nothing(node: Node, field: str) -> None:
+    command = many(create_command(key="a"), create_command(key="b"))
+    setattr(command.requests[1], field, b"\xff")
+    node.refused(InvalidField, command)

@@ -12,7 +12,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import bulk_pb2
 
-# CreateMany is absent, because each of its creates is checked before a round merges them.
+# CreateMany is absent, because creates are checked one by one while disks are full, before a round merges them.
 _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "trigger_workflow", "replay_dead_letters"})
 
 
