@@ -15,6 +15,7 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
+from raftsched.api.accepting import new_server
 from raftsched.api.access.guard import Guard
 from raftsched.api.access.identities import NODE_ADMIN, node_tokens
 from raftsched.api.access.service import AccessService, sign_in_of
@@ -181,7 +182,7 @@ class ApiServer(Api):
         self._credentials = credentials
         self._serving: bool | None = None
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]
-        self._server = grpc.aio.server(
+        self._server = new_server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
         by_name = cast("grpc.aio.Server", _GenericHandlersOnly(self._server))

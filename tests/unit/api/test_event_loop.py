@@ -7,7 +7,7 @@ from unittest import mock
 
 import grpc
 
-from raftsched.api import event_loop, grpc_threads
+from raftsched.api import accepting, event_loop, grpc_threads
 
 CALLS = 500
 
@@ -17,7 +17,7 @@ async def echo_all() -> list[bytes]:
         return request
 
     methods = {"echo": grpc.unary_unary_rpc_method_handler(echo)}
-    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
+    server = accepting.new_server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     try:
@@ -37,6 +37,29 @@ def test_the_loop_recognizes_the_installed_grpcio_and_completes_every_call() -> 
     ):
         assert runner.run(echo_all()) == [b"%d" % number for number in range(CALLS)]
     assert handle_all.called
+
+
+async def test_calls_that_have_queued_are_accepted_together() -> None:
+    """The loop is blocked until the calls have been sent, and counts its iterations from then on."""
+    iteration, accepted_in = 0, []
+
+    async def note(request: bytes, _context: object) -> bytes:
+        accepted_in.append(iteration)
+        return request
+
+    methods = {"note": grpc.unary_unary_rpc_method_handler(note)}
+    with mock.patch.object(event_loop, "NEWEST_KNOWN_GRPC", (2, 0)):
+        server = accepting.new_server(handlers=[grpc.method_handlers_generic_handler("test", methods)])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    with grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+        grpc.channel_ready_future(channel).result(60)
+        calls = [channel.unary_unary("/test/note").future(b"", timeout=60) for _ in range(CALLS)]
+        while not all(call.done() for call in calls):
+            iteration += 1
+            await asyncio.sleep(0)
+    await server.stop(None)
+    assert len(set(accepted_in)) < len(accepted_in) / 2 == CALLS / 2
 
 
 async def test_only_a_busy_loop_makes_grpcs_threads_wait_for_their_turn() -> None:

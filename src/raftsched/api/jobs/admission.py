@@ -24,9 +24,9 @@ MAX_WAITING_CALLS = 1_200
 MAX_WAITING_COST = 10_000
 # A call waits for at most this long, and this part of its timeout. The rest is for the work.
 LONGEST_WAIT_S = 2.0
-_WAIT_FRACTION = 0.75
+_WAIT_FRACTION = 0.5
 # The time for the retry is twice the present wait, within these bounds.
-_RETRY_AFTER_MS = 200, 1_000
+_RETRY_AFTER_MS = 200, 2_000
 _WARN_EVERY_S = 10.0
 
 
