@@ -27,8 +27,8 @@ READY_ENOUGH_SHARED = 1_000_000
 # The wait after a Fire that fired nothing. That happens when a row is due by this node's clock but not yet by the
 # replicated clock, which advances with each entry.
 CLOCK_BEHIND_WAIT_S = 0.01
-# The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease.
-# Jobs with jitter come due one by one, and each would otherwise cost a command.
+# The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease,
+# or there is none. Jobs with jitter come due one by one, and each would otherwise cost a command.
 BACKLOG_WAIT_S = 0.05
 BACKLOG_FROM = 1_000
 # Retries come due one by one too, and without a backlog each would cost a Lease and an Ack as well. So after a Fire of
@@ -147,10 +147,9 @@ class FireLoop:
                 self._retry_wait_ms = range(self._machine.now_ms, end_ms)
 
     def _all_workers_have_a_backlog(self) -> bool:
-        served = self._served_queues()
-        return bool(served) and all(
+        return all(
             self._machine.leasable(queue, handlers) >= BACKLOG_FROM
-            for queue in served
+            for queue in self._served_queues()
             for handlers in self._machine.worker_groups_of(queue)
         )
 

@@ -221,7 +221,7 @@ class LeasePlanner:
         profiles = [command_pb2.Profile.FromString(one.profile) for one in due]
         kinds = Counter([(one.queue, one.handler, one.namespace) for one in profiles])
         for (queue, handler, namespace), count in kinds.items():
-            if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH:
+            if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH or not self._machine.served_queues():
                 continue
             self._to_fire += count
             groups = self._groups.get(queue, {}).values()
