@@ -222,7 +222,8 @@ def reachable(path: Path, constants: tuple[tuple[Any, str, int], ...]) -> Iterat
         stack.callback(loop.close)
         thread = SimpleNamespace(is_inherited=False, submit=loop.submit, close=lambda *_: None)
         local = (sync, "LoopThread", lambda: thread), (channels, "open_channel", lambda *_: _Channel(wire.node))
-        for module, name, value in (*constants, *local):
+        # The fake channel has no streams, so creates are unary calls.
+        for module, name, value in (*constants, *local, (channels, "_MAX_EXCHANGES", 0)):
             stack.enter_context(mock.patch.object(module, name, value))
         wire = Wire(Node(path))
         stack.callback(wire.node.machine.close)

@@ -34,7 +34,7 @@ def new_server(**arguments: Any) -> grpc.aio.Server:
 class _Arrived(asyncio.Future[Any]):
     """A finished future that `asyncio.wait` returns without yielding to the event loop."""
 
-    def add_done_callback(self, callback: Callable[..., object], /, **_options: Any) -> None:  # type: ignore[override]
+    def add_done_callback(self, callback: Callable[..., object], /, **_options: Any) -> None:
         callback(self)
 
 

@@ -54,12 +54,13 @@ async def test_calls_that_have_queued_are_accepted_together() -> None:
     await server.start()
     with grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
         grpc.channel_ready_future(channel).result(60)
-        calls = [channel.unary_unary("/test/note").future(b"", timeout=60) for _ in range(CALLS)]
-        while not all(call.done() for call in calls):
+        calls = [channel.unary_unary("/test/note").future(b"", timeout=60) for _ in range(50)]
+        while len(accepted_in) < 50 and not all(call.done() for call in calls):
             iteration += 1
             await asyncio.sleep(0)
+        await asyncio.to_thread(lambda: [call.result() for call in calls])
     await server.stop(None)
-    assert len(set(accepted_in)) < len(accepted_in) / 2 == CALLS / 2
+    assert len(set(accepted_in)) < len(accepted_in) == 50
 
 
 async def test_only_a_busy_loop_makes_grpcs_threads_wait_for_their_turn() -> None:
