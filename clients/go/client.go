@@ -96,6 +96,8 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	message := proto.Clone(request.(proto.Message))
 	requestID := c.prepare(message.ProtoReflect())
 	_, isBulk := message.(*pb.BulkCreateJobsRequest)
+	create, isSend := message.(*pb.CreateJobRequest)
+	isSend = isSend && slices.Contains(options, preferStream)
 	// bestError is returned if the call runs out of time. An error from a node is preferred to a network error, because
 	// it is more informative. inDoubt means that an earlier attempt of a write may have taken effect.
 	var bestError *Error
@@ -103,12 +105,21 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	timeout, pause := firstAttemptTimeout+timeAtNode(request), firstPause
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
+		if isSend {
+			if refusal := node.sends.awaitPause(ctx); refusal != nil {
+				failure := fromRPC(refusal, c.config.tokens)
+				if failure.RequestID = requestID; inDoubt {
+					return outcomeUnknown(failure)
+				}
+				return failure
+			}
+		}
 		token, began := c.config.tokens.get(), time.Now()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
 		channel, release := node.acquire()
-		got := delivery{channel: channel}
+		var got delivery
 		var err error
-		if create, ok := message.(*pb.CreateJobRequest); ok && slices.Contains(options, preferStream) {
+		if isSend {
 			got, err = node.sends.create(attemptCtx, channel, create, response.(*pb.CreateJobResponse))
 		} else {
 			got.reached, err = invokeUnary(attemptCtx, channel, method, message, response, options...)
@@ -148,22 +159,21 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			bestError = failure
 		}
 		// A connection that is still being set up when the caller's own deadline ends is not suspect.
-		if cannotServe(err) && (got.reached || time.Since(began) >= timeout) {
-			// A stream that has responded in the second half of the attempt probably leads to another node.
-			node.sends.closeIdle(began.Add(time.Since(began) / 2))
-			if err := node.replace(got.channel); err != nil {
+		if !got.streamed && cannotServe(err) && (got.reached || time.Since(began) >= timeout) {
+			if err := node.replace(channel); err != nil {
 				return err
 			}
 		}
+		delay := retryDelay(err)
 		if failure.Code == codes.DeadlineExceeded {
 			timeout *= 2
 			c.avoid(node, avoidAfterTimeout)
 		} else {
-			c.avoid(node, avoidAfterError)
+			c.avoid(node, max(avoidAfterError, delay*3/2))
 		}
-		if delay := failure.retryDelay(); delay > 0 {
+		if delay > 0 && !isSend {
 			sleep(ctx, delay+mathrand.N(delay/2))
-		} else if attempt%len(c.nodes) == 0 {
+		} else if delay == 0 && attempt%len(c.nodes) == 0 {
 			pause = backOff(ctx, pause)
 		}
 		if bestError.cause = ctx.Err(); bestError.cause != nil {

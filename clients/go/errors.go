@@ -78,9 +78,10 @@ func (e *Error) retryable() bool {
 func (e *Error) fromNetwork() bool { return e.Reason == reasonOf(e.Code) }
 
 // retryDelay returns how long an overloaded node has asked the client to wait, or 0.
-func (e *Error) retryDelay() time.Duration {
-	delayMs, err := strconv.ParseUint(e.Metadata["retry_after_ms"], 10, 32)
-	if err != nil || e.Reason != "OVERLOADED" {
+func retryDelay(err error) time.Duration {
+	info := errorInfo(err)
+	delayMs, err := strconv.ParseUint(info.GetMetadata()["retry_after_ms"], 10, 32)
+	if err != nil || info.GetReason() != "OVERLOADED" {
 		return 0
 	}
 	return time.Duration(delayMs) * time.Millisecond
@@ -93,13 +94,15 @@ func cannotServe(err error) bool {
 }
 
 // hasErrorInfo reports whether a gRPC error has a reason from raftsched, which those of gRPC and of proxies lack.
-func hasErrorInfo(err error) bool {
+func hasErrorInfo(err error) bool { return errorInfo(err) != nil }
+
+func errorInfo(err error) *errdetails.ErrorInfo {
 	for _, detail := range status.Convert(err).Details() {
 		if info, ok := detail.(*errdetails.ErrorInfo); ok && info.Domain == "raftsched" {
-			return true
+			return info
 		}
 	}
-	return false
+	return nil
 }
 
 func invalid(field, format string, values ...any) *Error {
@@ -118,7 +121,7 @@ var (
 func transportStatus(err error) *status.Status {
 	original := status.Convert(err)
 	code, text := original.Code(), original.Message()
-	if hasErrorInfo(err) {
+	if code == codes.ResourceExhausted || hasErrorInfo(err) {
 		return original
 	}
 	if found := httpStatus.FindStringSubmatch(text); found != nil {

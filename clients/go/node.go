@@ -17,7 +17,7 @@ type node struct {
 	dial func() (*grpc.ClientConn, error)
 	// The client's lock guards avoidUntil.
 	avoidUntil time.Time
-	sends      sendPool
+	sends      sender
 
 	mu      sync.Mutex
 	current *grpc.ClientConn
@@ -34,7 +34,7 @@ func newNode(config Config, address string) (*node, error) {
 		return nil, err
 	}
 	n := &node{dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}
-	n.sends.acquire = n.acquire
+	n.sends.node = n
 	return n, nil
 }
 

@@ -2,9 +2,9 @@ package raftsched
 
 import (
 	"context"
-	"errors"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -21,35 +21,74 @@ import (
 )
 
 const (
-	// Proxies allow about 100 streams on a connection, and other calls need some of them.
-	maxSendStreams = 32
-	// A larger request uses CreateJob, so that it never meets the size limit of a stream's message.
+	// The limits of a message. A larger request uses CreateJob.
+	maxSends     = 1000
 	maxSendBytes = 512 << 10
 	// A node ends an idle stream after 45 s.
 	sendStreamIdleTimeout = 30 * time.Second
 	// A node sends a stream's headers at once. Without them, a balancer may have led the stream to a hung node.
 	headersTimeout = time.Second
-	// How long no stream is opened after a new one has failed.
-	unaryFallback = time.Minute
+	// A connection whose setup was slow leads to a busy node, so its first response may take a multiple of the excess.
+	usualSetup    = 150 * time.Millisecond
+	slackPerSetup = 20
+	maxSlack      = 10 * time.Second
+	// The least time between two new streams, and thus between two connections that creates ask for.
+	reopenInterval = 100 * time.Millisecond
+	// How long creates use CreateJob after a new stream has failed. The first period is short, because a slow node looks
+	// the same as a proxy that cannot stream.
+	firstUnaryFallback = 5 * time.Second
+	unaryFallback      = time.Minute
+	// After a pause, the creates that have waited get this long to join the first message.
+	gatherTime = 5 * time.Millisecond
 )
 
-var errNoHeaders = errors.New("the headers of a new stream are overdue")
+var errNoHeaders = status.Error(codes.Unavailable, "the headers of a new stream are overdue")
 
 // preferStream marks a call of CreateJob that may travel on a SendJobs stream.
 var preferStream grpc.CallOption = streamOption{}
 
 type streamOption struct{ grpc.EmptyCallOption }
 
-// sendPool holds the SendJobs streams to one address. Each stream carries one create at a time. Behind an HTTP/2
-// balancer, each may lead to another node, so a stream that works stays in use when its channel is replaced.
-type sendPool struct {
-	acquire func() (channel *grpc.ClientConn, release func())
+// sender carries the creates to one address, on one stream with one message in flight. Creates that arrive meanwhile
+// share the next message, so a slow node gets fewer messages, not more (rule C24).
+type sender struct {
+	node *node
 
-	mu sync.Mutex
-	// idle has the most recently used stream last, and busy counts the streams that carry a create.
-	idle       []*sendStream
-	busy       int
+	mu      sync.Mutex
+	waiting []*pendingSend
+	// While running, one goroutine sends the waiting creates, all of which have these headers.
+	running    bool
+	headers    metadata.MD
 	unaryUntil time.Time
+	// refusal is the error with which the node has asked for the latest pause, of at least delay.
+	refusal     error
+	delay       time.Duration
+	pausedUntil time.Time
+
+	// The remaining fields belong to that goroutine.
+	stream *sendStream
+	// When the latest stream was opened, and when a message was last served.
+	opened, served time.Time
+	trouble
+}
+
+// trouble is what has gone wrong since a message was last served.
+type trouble struct {
+	failingSince time.Time
+	timeouts     int
+	// slack is the extra time for the response of a node that is known to be busy.
+	slack                   time.Duration
+	missedHeaders, fellBack bool
+}
+
+// pendingSend is one attempt of a create. The sender's lock guards got.
+type pendingSend struct {
+	ctx  context.Context
+	send *pb.Send
+	size int
+	got  delivery
+	// done receives the outcome, or nil if the create must use CreateJob.
+	done chan *pb.CreateOutcome
 }
 
 type sendStream struct {
@@ -57,165 +96,289 @@ type sendStream struct {
 	headers metadata.MD
 	ctx     context.Context
 	cancel  context.CancelFunc
-	// call is nil until the first send, and expiry runs while the stream is idle.
-	call      pb.JobService_SendJobsClient
-	expiry    *time.Timer
-	responded time.Time
+	// call is nil until the stream has a connection, and used is false until its first message.
+	call pb.JobService_SendJobsClient
+	used bool
+	// expiry closes the stream if it is idle, or a response is overdue.
+	expiry *time.Timer
 }
 
 // delivery describes how far one attempt of a call got.
 type delivery struct {
-	// channel has carried the attempt's last request.
-	channel *grpc.ClientConn
+	// streamed means that the attempt ended in a sender, which judges the connection itself.
+	streamed bool
 	// reached means that the attempt's last request had a connection.
 	reached bool
 	// lost means that a stream broke while it carried the request, which may have taken effect.
 	lost bool
 }
 
-// create makes one attempt of a create, on a stream if possible and otherwise with CreateJob. ctx has a deadline.
-func (p *sendPool) create(
+// create makes one attempt of a create, on the stream if possible and otherwise with CreateJob. ctx has a deadline.
+func (s *sender) create(
 	ctx context.Context, channel *grpc.ClientConn, request *pb.CreateJobRequest, response *pb.CreateJobResponse,
 ) (got delivery, err error) {
 	send, headers := newSend(ctx, request)
-	for ctx.Err() == nil && proto.Size(send) <= maxSendBytes {
-		stream := p.take(headers)
-		if stream == nil {
-			break
+	pending := &pendingSend{ctx: ctx, send: send, size: proto.Size(send), done: make(chan *pb.CreateOutcome, 1)}
+	if s.enqueue(pending, headers) {
+		var outcome *pb.CreateOutcome
+		select {
+		case outcome = <-pending.done:
+		case <-ctx.Done():
+			outcome = failedOutcome(status.FromContextError(ctx.Err()).Err())
 		}
-		isNew := stream.call == nil
-		outcome, sent, err := stream.exchange(ctx, send)
-		got.channel, got.reached = stream.channel, stream.call != nil
-		if err == nil {
-			err = unpackOutcome(outcome, response)
-			p.release(stream, !cannotServe(err))
-			return got, err
+		s.mu.Lock()
+		got = pending.got
+		s.mu.Unlock()
+		if got.streamed = outcome != nil; got.streamed {
+			proto.Merge(response, outcome.GetCreated())
+			return got, outcomeError(outcome)
 		}
-		p.release(stream, false)
-		if err == errNoHeaders && ctx.Err() == nil {
-			got.lost = true
-			continue
-		}
-		unsupported := status.Code(err) == codes.Unimplemented
-		if hasErrorInfo(err) && !unsupported && (isNew || sent) {
-			return got, err
-		}
-		if unsupported || isNew && (sent || got.lost) && ctx.Err() != context.Canceled {
-			p.fallBack(unaryFallback)
-		}
-		if ctx.Err() != nil {
-			return got, status.FromContextError(ctx.Err()).Err()
-		}
-		// io.EOF stands for the status OK, by which a node promises that the message had no effect.
-		got.lost = got.lost || sent && !unsupported && err != io.EOF
-		if isNew {
-			break
-		}
-		p.closeIdle(time.Now())
 	}
-	got.channel = channel
 	got.reached, err = invokeUnary(ctx, channel, pb.JobService_CreateJob_FullMethodName, request, response)
 	// If CreateJob fails too, streaming was not the problem.
 	if cannotServe(err) {
-		p.fallBack(0)
+		s.fallBack(0)
 	}
+	s.pauseFor(err)
 	return got, err
 }
 
-// take returns an idle or a new stream, or nil if the create must use CreateJob. It closes the idle streams that have
-// other headers.
-func (p *sendPool) take(headers metadata.MD) *sendStream {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for last := len(p.idle) - 1; last >= 0; last-- {
-		stream := p.idle[last]
-		p.idle = slices.Delete(p.idle, last, last+1)
-		if stream.expiry.Stop() && maps.EqualFunc(stream.headers, headers, slices.Equal) {
-			p.busy++
-			return stream
+// enqueue returns false if the create must use CreateJob.
+func (s *sender) enqueue(pending *pendingSend, headers metadata.MD) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if pending.size > maxSendBytes || time.Now().Before(s.unaryUntil) || s.running && !sameHeaders(s.headers, headers) {
+		return false
+	}
+	s.waiting = append(s.waiting, pending)
+	if !s.running {
+		s.running, s.headers = true, headers
+		go s.run(s.pausedUntil.Add(gatherTime))
+	}
+	return true
+}
+
+// run sends messages until no create waits. It begins at start, if that is near.
+func (s *sender) run(start time.Time) {
+	time.Sleep(min(time.Until(start), gatherTime))
+	for batch := s.take(); batch != nil; {
+		outcomes, err := s.carry(batch)
+		if err != nil {
+			outcomes = slices.Repeat([]*pb.CreateOutcome{failedOutcome(err)}, len(batch))
 		}
+		for _, outcome := range outcomes {
+			if s.pauseFor(outcomeError(outcome)) {
+				s.slack = firstAttemptTimeout
+				break
+			}
+		}
+		// If nothing waits, the sender is idle before a caller can return with other headers.
+		next := s.take()
+		for at, outcome := range outcomes {
+			batch[at].done <- outcome
+		}
+		batch = next
+	}
+}
+
+// take returns the creates of the next message. If there are none, the goroutine must end.
+func (s *sender) take() (batch []*pendingSend) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, size := time.Now(), 0
+	for len(s.waiting) > 0 && len(batch) < maxSends && size+s.waiting[0].size <= maxSendBytes {
+		switch next := s.waiting[0]; {
+		case next.ctx.Err() != nil:
+		case now.Before(s.pausedUntil):
+			next.done <- failedOutcome(s.refusal)
+		case now.Before(s.unaryUntil):
+			next.done <- nil
+		default:
+			batch, size = append(batch, next), size+next.size
+		}
+		s.waiting[0], s.waiting = nil, s.waiting[1:]
+	}
+	s.running = batch != nil
+	return batch
+}
+
+// carry sends one message, and decides whether to keep the stream and the connection. It returns the outcomes, an
+// error for all creates, or neither if it has queued them again.
+func (s *sender) carry(batch []*pendingSend) ([]*pb.CreateOutcome, error) {
+	stream := s.openStream()
+	began, isNew, timeout := time.Now(), !stream.used, longestTimeout(batch)
+	if s.failingSince.IsZero() {
+		s.failingSince = began
+	}
+	// The wait may outlast the callers, because a short deadline says nothing about the node.
+	outcomes, sent, err := s.exchange(batch, max(timeout, firstAttemptTimeout<<min(s.timeouts, 2)))
+	isOverdue := !stream.expiry.Reset(sendStreamIdleTimeout)
+	if err != nil {
 		stream.cancel()
 	}
-	if p.busy == maxSendStreams || time.Now().Before(p.unaryUntil) {
-		return nil
+	if err == nil && !sent {
+		return outcomes, nil
 	}
-	p.busy++
-	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), headers))
-	channel, release := p.acquire()
+	unsupported := status.Code(err) == codes.Unimplemented
+	if err == nil || hasErrorInfo(err) && !unsupported && (isNew || sent) {
+		isUnserved := func(outcome *pb.CreateOutcome) bool {
+			return outcome.GetError() != nil && cannotServe(outcomeError(outcome))
+		}
+		if (err == nil || !cannotServe(err)) && !slices.ContainsFunc(outcomes, isUnserved) {
+			s.served, s.trouble = time.Now(), trouble{}
+		} else if time.Since(began) < timeout/2 || time.Since(s.failingSince) > firstAttemptTimeout*3/4 {
+			// The node has not merely run out of a short timeout.
+			s.leave()
+		}
+		return outcomes, err
+	}
+	if isOverdue {
+		s.timeouts, s.slack = s.timeouts+1, 0
+		s.leave()
+		err = status.Error(codes.DeadlineExceeded, "no response in time")
+	}
+	if stream.call == nil {
+		return nil, err
+	}
+	isProven := time.Since(s.served) < sendStreamIdleTimeout
+	if unsupported || isNew && err != errNoHeaders && !(isOverdue && isProven) {
+		if unsupported || s.fellBack {
+			s.fallBack(unaryFallback)
+		} else {
+			s.fallBack(firstUnaryFallback)
+		}
+		s.fellBack = true
+	}
+	if isOverdue {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, pending := range batch {
+		// io.EOF stands for the status OK, by which a node promises that the message had no effect.
+		pending.got = delivery{lost: pending.got.lost || sent && !unsupported && err != io.EOF}
+	}
+	s.waiting = append(batch, s.waiting...)
+	return nil, nil
+}
+
+// openStream returns the stream, after replacing it if it has ended or has other headers.
+func (s *sender) openStream() *sendStream {
+	if old := s.stream; old != nil {
+		if old.expiry.Stop() && old.ctx.Err() == nil && sameHeaders(old.headers, s.headers) {
+			return old
+		}
+		if old.ctx.Err() != nil {
+			time.Sleep(reopenInterval - time.Since(s.opened))
+		}
+		old.cancel()
+	}
+	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), s.headers))
+	channel, release := s.node.acquire()
 	context.AfterFunc(ctx, release)
-	return &sendStream{channel: channel, headers: headers, ctx: ctx, cancel: cancel}
+	expiry := time.AfterFunc(sendStreamIdleTimeout, cancel)
+	s.stream = &sendStream{channel: channel, headers: s.headers, ctx: ctx, cancel: cancel, expiry: expiry}
+	return s.stream
 }
 
-// closeIdle closes the idle streams that have not responded since that time.
-func (p *sendPool) closeIdle(since time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for len(p.idle) > 0 && !p.idle[0].responded.After(since) {
-		p.idle[0].expiry.Stop()
-		p.idle[0].cancel()
-		p.idle = slices.Delete(p.idle, 0, 1)
-	}
+// leave gives up the stream and its connection.
+func (s *sender) leave() {
+	s.stream.cancel()
+	// If this fails, the channel stays in use.
+	_ = s.node.replace(s.stream.channel)
 }
 
-// release keeps a stream for later creates if its node can serve and it is still open, and closes it otherwise.
-func (p *sendPool) release(stream *sendStream, canServe bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.busy--
-	if !canServe || stream.ctx.Err() != nil {
-		stream.cancel()
-		return
-	}
-	stream.expiry = time.AfterFunc(sendStreamIdleTimeout, stream.cancel)
-	stream.responded = time.Now()
-	p.idle, p.unaryUntil = append(p.idle, stream), time.Time{}
-}
-
-func (p *sendPool) fallBack(duration time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.unaryUntil = time.Now().Add(duration)
-}
-
-// exchange sends one create and waits for its outcome. If ctx ends first, it closes the stream.
-func (s *sendStream) exchange(ctx context.Context, send *pb.Send) (_ *pb.CreateOutcome, sent bool, err error) {
-	stop := context.AfterFunc(ctx, s.cancel)
-	defer func() {
-		// AfterFunc cancels in another goroutine, which might run only after the next create has taken the stream.
-		if !stop() {
-			s.cancel()
-		}
-	}()
-	isNew := s.call == nil
-	if isNew {
-		if s.call, err = pb.NewJobServiceClient(s.channel).SendJobs(s.ctx); err != nil {
+// exchange sends the creates whose callers still wait, and returns an outcome for each of batch, nil for the others.
+func (s *sender) exchange(batch []*pendingSend, wait time.Duration) (outcomes []*pb.CreateOutcome, sent bool, err error) {
+	stream := s.stream
+	isNew := !stream.used
+	if stream.call == nil {
+		began := time.Now()
+		stream.expiry.Reset(max(wait, connectTimeout))
+		if stream.call, err = pb.NewJobServiceClient(stream.channel).SendJobs(stream.ctx); err != nil {
 			return nil, false, err
 		}
+		s.opened, s.slack = time.Now(), max(s.slack, min(slackPerSetup*(time.Since(began)-usualSetup), maxSlack))
 	}
-	deadline, _ := ctx.Deadline()
-	timeoutMs := uint32(max(0, time.Until(deadline).Milliseconds()) + 1)
+	stream.expiry.Reset(wait + s.slack)
+	message := &pb.SendJobsRequest{TimeoutMs: uint32(longestTimeout(batch).Milliseconds() + 1)}
+	s.mu.Lock()
+	for _, pending := range batch {
+		if pending.got.reached = pending.ctx.Err() == nil; pending.got.reached {
+			message.Sends = append(message.Sends, pending.send)
+		}
+	}
+	s.mu.Unlock()
+	if message.Sends == nil {
+		return nil, false, nil
+	}
 	// Send returns io.EOF if the stream has ended already. Recv then returns its status.
-	if err = s.call.Send(&pb.SendJobsRequest{Sends: []*pb.Send{send}, TimeoutMs: timeoutMs}); err == nil {
-		sent = true
-	} else if err != io.EOF {
+	if err = stream.call.Send(message); err != nil && err != io.EOF {
 		return nil, false, err
 	}
-	if isNew {
-		overdue := time.AfterFunc(headersTimeout, s.cancel)
-		// If the stream has ended, Recv returns its status.
-		_, _ = s.call.Header()
-		if !overdue.Stop() {
+	sent, stream.used = err == nil, true
+	if isNew && !s.missedHeaders {
+		overdue := time.AfterFunc(headersTimeout+s.slack, stream.cancel)
+		_, _ = stream.call.Header()
+		if s.missedHeaders = !overdue.Stop(); s.missedHeaders {
 			return nil, sent, errNoHeaders
 		}
 	}
-	response, err := s.call.Recv()
+	response, err := stream.call.Recv()
 	if err != nil {
 		return nil, sent, err
 	}
-	if len(response.Outcomes) != 1 || response.Outcomes[0].Outcome == nil {
-		return nil, sent, status.Error(codes.Internal, "the response does not have exactly one outcome")
+	isEmpty := func(outcome *pb.CreateOutcome) bool { return outcome.Outcome == nil }
+	if outcomes = response.Outcomes; len(outcomes) != len(message.Sends) || slices.ContainsFunc(outcomes, isEmpty) {
+		return nil, sent, status.Error(codes.Internal, "the response lacks the outcome of a send")
 	}
-	return response.Outcomes[0], sent, nil
+	for at, pending := range batch {
+		if !pending.got.reached {
+			outcomes = slices.Insert(outcomes, at, nil)
+		}
+	}
+	return outcomes, sent, nil
+}
+
+func (s *sender) fallBack(duration time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unaryUntil = time.Now().Add(duration)
+}
+
+// pauseFor pauses all creates if the error asks for that, and reports whether it does.
+func (s *sender) pauseFor(err error) bool {
+	delay := retryDelay(err)
+	if delay > 0 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.refusal, s.delay, s.pausedUntil = err, delay, time.Now().Add(delay+rand.N(delay/2))
+	}
+	return delay > 0
+}
+
+// awaitPause sleeps until the pause is over, if there is one. It returns the node's refusal at once if ctx would then
+// lack the time to queue at the node, because a timeout would leave the outcome unknown.
+func (s *sender) awaitPause(ctx context.Context) error {
+	s.mu.Lock()
+	until, refusal, delay := s.pausedUntil, s.refusal, s.delay
+	s.mu.Unlock()
+	if time.Now().After(until) {
+		return nil
+	}
+	if deadline, _ := ctx.Deadline(); deadline.Sub(until) < min(delay, time.Second) {
+		return refusal
+	}
+	sleep(ctx, time.Until(until))
+	return nil
+}
+
+func longestTimeout(batch []*pendingSend) (longest time.Duration) {
+	for _, pending := range batch {
+		deadline, _ := pending.ctx.Deadline()
+		longest = max(longest, time.Until(deadline))
+	}
+	return longest
 }
 
 // newSend moves the trace context from the metadata of ctx into a send, and returns the remaining headers.
@@ -230,11 +393,19 @@ func newSend(ctx context.Context, request *pb.CreateJobRequest) (*pb.Send, metad
 	return send, headers
 }
 
-// unpackOutcome fills in the response, or returns the error, as CreateJob would.
-func unpackOutcome(outcome *pb.CreateOutcome, response *pb.CreateJobResponse) error {
+func sameHeaders(a, b metadata.MD) bool { return maps.EqualFunc(a, b, slices.Equal) }
+
+// outcomeError returns the error that CreateJob would have returned, or nil.
+func outcomeError(outcome *pb.CreateOutcome) error {
 	if failed := outcome.GetError(); failed != nil {
 		return status.ErrorProto(&statuspb.Status{Code: failed.Code, Message: failed.Message, Details: failed.Details})
 	}
-	proto.Merge(response, outcome.GetCreated())
 	return nil
+}
+
+func failedOutcome(err error) *pb.CreateOutcome {
+	failed := status.Convert(err).Proto()
+	return &pb.CreateOutcome{Outcome: &pb.CreateOutcome_Error{
+		Error: &pb.CreateError{Code: failed.Code, Message: failed.Message, Details: failed.Details},
+	}}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -83,7 +85,8 @@ func (n *scriptedNode) SendJobs(stream pb.JobService_SendJobsServer) error {
 		} else if err != nil {
 			return err
 		}
-		stream.Send(&pb.SendJobsResponse{Outcomes: []*pb.CreateOutcome{{Outcome: &pb.CreateOutcome_Created{}}}})
+		created := []*pb.CreateOutcome{{Outcome: &pb.CreateOutcome_Created{}}}
+		stream.Send(&pb.SendJobsResponse{Outcomes: slices.Repeat(created, len(message.Sends))})
 	}
 }
 
@@ -104,6 +107,14 @@ func (n *scriptedNode) createOne(ctx context.Context) arrival {
 	return must(n.respond(nil), <-done)
 }
 
+func (n *scriptedNode) awaitWaiting(count int) {
+	for sends, waiting := &n.client.nodes[0].sends, 0; waiting < count; runtime.Gosched() {
+		sends.mu.Lock()
+		waiting = len(sends.waiting)
+		sends.mu.Unlock()
+	}
+}
+
 func refusal(code codes.Code, reason string, details map[string]string) error {
 	info := &errdetails.ErrorInfo{Domain: "raftsched", Reason: reason, Metadata: details}
 	return must(status.New(code, reason).WithDetails(info)).Err()
@@ -111,35 +122,27 @@ func refusal(code codes.Code, reason string, details map[string]string) error {
 
 func TestAStreamOutlastsARejectedCreateButNotItsIdleTimeout(t *testing.T) {
 	ctx, client := t.Context(), testClient(t)
-	pool := &client.nodes[0].sends
+	sends := &client.nodes[0].sends
 	equal(t, must(client.Create(ctx, "mail", nil, After(time.Hour))).Handler, "mail")
-	stream := pool.idle[0]
+	stream := sends.stream
 	_, err := client.Create(ctx, "", nil)
 	equal(t, err.(*Error).Field, "job.handler")
-	equal(t, pool.idle[0] == stream, true)
+	equal(t, sends.stream == stream, true)
 	stream.expiry.Reset(0)
 	<-stream.call.Context().Done()
 	must(client.Create(ctx, "mail", nil, After(time.Hour)))
-	equal(t, len(pool.idle) == 1 && pool.idle[0] != stream, true)
+	equal(t, sends.stream != stream, true)
 }
 
 func TestConcurrentCreatesGetTheirOwnJobs(t *testing.T) {
 	client := testClient(t)
 	var creates sync.WaitGroup
-	for i := range byte(4 * maxSendStreams) {
+	for i := range byte(128) {
 		creates.Go(func() {
 			equal(t, must(client.Create(t.Context(), "mail", []byte{i}, After(time.Hour))).Payload, []byte{i})
 		})
 	}
 	creates.Wait()
-}
-
-func TestCreatesBeyondTheStreamLimitAreUnary(t *testing.T) {
-	n := newScriptedNode(t)
-	for i := range maxSendStreams + 1 {
-		n.create(t.Context())
-		equal(t, (<-n.arrivals).message != nil, i < maxSendStreams)
-	}
 }
 
 func TestOtherHeadersNeedAnotherStreamButATraceDoesNot(t *testing.T) {
@@ -157,15 +160,20 @@ func TestOtherHeadersNeedAnotherStreamButATraceDoesNot(t *testing.T) {
 	<-last.ctx.Done()
 }
 
-func TestACancelledCreateClosesItsStream(t *testing.T) {
+func TestCreatesShareTheNextMessageAndACancelledOneKeepsTheStream(t *testing.T) {
 	n := newScriptedNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done, held := n.create(ctx), <-n.arrivals
+	unsent, second, third := n.create(ctx), n.create(t.Context()), n.create(t.Context())
+	n.awaitWaiting(3)
 	cancel()
 	err := <-done
 	equal(t, errors.Is(err, ErrOutcomeUnknown) && errors.Is(err, context.Canceled), true)
-	<-held.ctx.Done()
-	equal(t, n.createOne(t.Context()).message != nil, true)
+	err = <-unsent
+	equal(t, !errors.Is(err, ErrOutcomeUnknown) && errors.Is(err, context.Canceled), true)
+	held.reply <- nil
+	next := must(n.respond(nil), errors.Join(<-second, <-third))
+	equal(t, next.ctx == held.ctx && len(next.message.Sends) == 2, true)
 }
 
 func TestACallThatTheNodeCancelsIsRepeated(t *testing.T) {
@@ -200,7 +208,7 @@ func TestCreatesAreUnaryForAWhileIfTheFirstStreamFails(t *testing.T) {
 		second := must(n.respond(nil), <-done)
 		equal(t, second.requestID, first.requestID)
 		equal(t, second.message == nil && n.createOne(t.Context()).message == nil, true)
-		n.client.nodes[0].sends.unaryUntil = time.Now()
+		n.client.nodes[0].sends.fallBack(0)
 		equal(t, n.createOne(t.Context()).message != nil, true)
 	}
 }
@@ -215,14 +223,19 @@ func TestAStreamWithoutHeadersGivesWayToAnotherStream(t *testing.T) {
 func TestANodeThatCannotServeGetsAnotherConnectionWhileOtherCallsFinish(t *testing.T) {
 	for _, reason := range []string{"NO_QUORUM", "OUTCOME_UNKNOWN", "NODE_DRAINING"} {
 		n := newScriptedNode(t)
-		other, held := n.create(t.Context()), <-n.arrivals
+		other := make(chan error)
+		go func() {
+			_, err := pb.NewJobServiceClient(n.client).CreateJob(t.Context(), &pb.CreateJobRequest{})
+			other <- err
+		}()
+		held := <-n.arrivals
 		done := n.create(t.Context())
 		first, second := n.respond(refusal(codes.Unavailable, reason, nil)), n.respond(nil)
 		equal(t, first.connection() != second.connection(), true)
 		equal(t, <-done, nil)
 		held.reply <- nil
 		equal(t, <-other, nil)
-		equal(t, n.createOne(t.Context()).ctx == held.ctx, true)
+		equal(t, n.createOne(t.Context()).ctx == second.ctx, true)
 	}
 }
 

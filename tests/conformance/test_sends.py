@@ -65,7 +65,7 @@ async def test_a_send_without_a_response_is_repeated_and_in_doubt_unless_the_sta
             assert first.request_id == second.request_id != ""
 
 
-@rule("C1", "C21", "C22")
+@rule("C1", "C21", "C22", "C24")
 async def test_only_an_overloaded_node_keeps_its_connection_and_it_sets_the_delay(sdk: list[str]) -> None:
     async with SendsNode() as node, sender(sdk, node.address) as program:
         node.failures.append(create_error(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED", retry_after_ms="150"))
@@ -76,6 +76,11 @@ async def test_only_an_overloaded_node_keeps_its_connection_and_it_sets_the_dela
         assert retries[0].stream == refused.stream
         assert len({retry.connection for retry in retries}) == 3
         assert {retry.request_id for retry in retries} == {refused.request_id}
+
+        node.arrivals.clear()
+        node.failures.append(create_error(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED", retry_after_ms="3600000"))
+        assert [await program.send() for _ in range(3)] == ["error OVERLOADED"] * 3
+        assert len(node.arrivals) == 1
 
 
 @rule("C23")

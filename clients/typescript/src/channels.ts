@@ -17,8 +17,17 @@ import {
 import { type Duration, DurationSchema, durationMs } from "@bufbuild/protobuf/wkt";
 import { type ServiceError, status } from "@grpc/grpc-js";
 import { type Config, checkedConfig, checkedMs, Dialer } from "./config.js";
-import { type Attempt, Connection, pathOf, same } from "./connection.js";
-import { cannotServe, fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./errors.js";
+import { type Attempt, Connection, FIRST_ATTEMPT_MS, pathOf, same } from "./connection.js";
+import {
+  cannotServe,
+  copyOf,
+  fromRpc,
+  invalid,
+  isFromNetwork,
+  isRetryable,
+  RaftschedError,
+  retryAfterMs,
+} from "./errors.js";
 import {
   type BulkCreateJobsRequest,
   BulkCreateJobsResponseSchema,
@@ -26,7 +35,7 @@ import {
   ReadOptionsSchema,
 } from "./gen/raftsched/v1/job_pb.js";
 import { checkMessage, checkOptions, type Shape } from "./options.js";
-import { SendPool } from "./send-streams.js";
+import { Sender } from "./send-streams.js";
 import { addToJson } from "./stringify.js";
 import { warnIfFileIsIgnored } from "./token.js";
 import { currentTrace } from "./trace.js";
@@ -40,11 +49,6 @@ export interface CallOptions {
 
 export const CALL_OPTIONS: Shape<CallOptions> = { signal: "an AbortSignal", timeoutMs: "a number" };
 
-/**
- * The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and it
- * doubles after each attempt that times out.
- */
-export const FIRST_ATTEMPT_MS = 3_000;
 /** A connection gets this long for its setup, even if the calls that wait for it have less time. */
 const CONNECT_MS = 5_000;
 export const FIRST_PAUSE_MS = 50;
@@ -60,7 +64,7 @@ interface Node {
   address: string;
   /** The connection for new calls and streams. The next call opens one if there is none. */
   connection?: Connection;
-  sends: SendPool;
+  sends: Sender;
   avoidUntilMs: number;
 }
 
@@ -76,7 +80,14 @@ export class Channels {
   constructor(config: Config = {}) {
     this.#dialer = new Dialer(checkedConfig(config));
     warnIfFileIsIgnored(config.token, this.#dialer.token());
-    this.#nodes = this.#dialer.addresses.map((address) => ({ address, sends: new SendPool(), avoidUntilMs: 0 }));
+    this.#nodes = this.#dialer.addresses.map((address) => {
+      const sends = new Sender(
+        () => this.#connectionOf(node),
+        (suspect) => this.#replace(node, suspect),
+      );
+      const node: Node = { address, sends, avoidUntilMs: 0 };
+      return node;
+    });
     this.#cursor = randomInt(this.#nodes.length);
   }
 
@@ -105,10 +116,19 @@ export class Channels {
     for (let attempts = 1; !bestError || performance.now() < deadlineMs; attempts++) {
       signal?.throwIfAborted();
       const node = this.#pick();
+      const paused = isCreate && node.sends.pause;
+      if (paused) {
+        // A create without the time to queue at the node would end in a timeout, with an unknown outcome.
+        if (deadlineMs - paused.untilMs < Math.min(retryAfterMs(paused.refusal), 1_000)) {
+          bestError = Object.assign(copyOf(paused.refusal), { requestId });
+          break;
+        }
+        await pause(Math.ceil(paused.untilMs - performance.now()), signal);
+        continue;
+      }
       const connection = this.#connectionOf(node);
       const token = this.#dialer.token();
-      const beganMs = performance.now();
-      const endMs = Math.min(beganMs + attemptTimeoutMs, deadlineMs);
+      const endMs = Math.min(performance.now() + attemptTimeoutMs, deadlineMs);
       const attempt: Attempt = { method, request: encoded, trace, deadlineMs: endMs, signal, connection };
       const response = await (isCreate ? node.sends.create(attempt) : connection.unary(attempt));
       if (!(response instanceof RaftschedError)) {
@@ -121,7 +141,7 @@ export class Channels {
         return message;
       }
       // A signal is often a timeout. If all calls have a short one, nothing else would reveal a hung node.
-      if (signal?.aborted && signal.reason?.name === "TimeoutError") this.#replace(node, attempt.connection, beganMs);
+      if (!attempt.streamed && signal?.reason?.name === "TimeoutError") this.#replace(node, attempt.connection);
       signal?.throwIfAborted();
       inDoubt ||= attempt.lost === true;
       response.requestId = requestId;
@@ -139,14 +159,17 @@ export class Channels {
         bestError = response;
       }
       const timedOut = response.code === status.DEADLINE_EXCEEDED;
-      node.avoidUntilMs = performance.now() + (timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS);
-      if (timedOut && endMs < deadlineMs) this.#replace(node, attempt.connection, beganMs, true);
-      else if (cannotServe(response)) this.#replace(node, attempt.connection, beganMs);
+      const afterMs = retryAfterMs(response);
+      const avoidMs = timedOut ? AVOID_AFTER_TIMEOUT_MS : Math.max(AVOID_AFTER_ERROR_MS, afterMs * 1.5);
+      node.avoidUntilMs = performance.now() + avoidMs;
+      if (cannotServe(response) && !attempt.streamed) {
+        this.#replace(node, attempt.connection, timedOut && endMs < deadlineMs);
+      }
       if (timedOut) attemptTimeoutMs *= 2;
       const leftMs = Math.max(deadlineMs - performance.now(), 0);
-      const retryAfterMs = response.reason === "OVERLOADED" ? Number(response.metadata.retry_after_ms) : 0;
-      if (retryAfterMs > 0) {
-        const delayMs = retryAfterMs * (1 + Math.random() / 2);
+      if (afterMs) {
+        if (isCreate) continue;
+        const delayMs = afterMs * (1 + Math.random() / 2);
         await pause(Math.min(delayMs, leftMs), signal);
         signal?.throwIfAborted();
         if (delayMs >= leftMs) break;
@@ -193,7 +216,7 @@ export class Channels {
         const error = cause instanceof Error && "metadata" in cause ? fromRpc(cause as ServiceError) : cause;
         if (!(error instanceof RaftschedError && isRetryable(error))) throw error;
         node.avoidUntilMs = performance.now() + AVOID_AFTER_ERROR_MS;
-        if (cannotServe(error)) this.#replace(node, connection, performance.now());
+        if (cannotServe(error)) this.#replace(node, connection);
         if (!nodesLeft) throw error;
       } finally {
         signal?.removeEventListener("abort", cancel);
@@ -243,12 +266,9 @@ export class Channels {
    * better node. The calls and streams on the old connection continue. A connection that is still being set up is kept
    * unless it `isSilent` or the TLS files have changed.
    */
-  #replace(node: Node, suspect: Connection, beganMs: number, isSilent = false): void {
-    const nowMs = performance.now();
-    // A stream that has responded in the second half of the attempt probably leads to another node.
-    node.sends.closeIdle((beganMs + nowMs) / 2);
+  #replace(node: Node, suspect: Connection, isSilent = false): void {
     if (node.connection !== suspect) return;
-    const isStarting = !isSilent && !suspect.isReady && nowMs - suspect.openedMs < CONNECT_MS;
+    const isStarting = !isSilent && !suspect.isReady && performance.now() - suspect.openedMs < CONNECT_MS;
     if (isStarting && suspect.credentials === this.#dialer.credentials()) return;
     suspect.channel.close();
     node.connection = undefined;

@@ -6,7 +6,13 @@ import type { Dialer } from "./config.js";
 import { fromRpc, networkError, type RaftschedError } from "./errors.js";
 import type { Trace } from "./trace.js";
 
-/** One attempt of a call. The code that makes the attempt updates the last two fields. */
+/**
+ * The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and it
+ * doubles after each attempt that times out.
+ */
+export const FIRST_ATTEMPT_MS = 3_000;
+
+/** One attempt of a call. The code that makes the attempt updates the last three fields. */
 export interface Attempt {
   readonly method: DescMethod;
   readonly request: Buffer;
@@ -14,10 +20,12 @@ export interface Attempt {
   /** By `performance.now()`. */
   readonly deadlineMs: number;
   readonly signal?: AbortSignal;
-  /** The connection that has carried the request. A SendJobs stream may be on one that has been replaced. */
+  /** The connection that has carried the request. */
   connection: Connection;
   /** Whether a stream broke while it carried the request, which may have taken effect. */
   lost?: boolean;
+  /** Whether the attempt ended in a Sender, which judges the connection itself. */
+  streamed?: boolean;
 }
 
 export class Connection {

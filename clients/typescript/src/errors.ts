@@ -99,6 +99,16 @@ export function cannotServe({ code }: RaftschedError): boolean {
   return [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED].includes(code);
 }
 
+/** Returns how long an overloaded node has asked the client to wait, or 0. */
+export function retryAfterMs({ reason, metadata }: RaftschedError): number {
+  return (reason === "OVERLOADED" && Math.max(Number(metadata.retry_after_ms), 0)) || 0;
+}
+
+/** Copies a node's error for another call, which has its own request id. */
+export function copyOf({ code, reason, message, field, metadata }: RaftschedError): RaftschedError {
+  return Object.assign(new RaftschedError(code, reason, message), { field, metadata });
+}
+
 export function isRetryable(error: RaftschedError): boolean {
   return cannotServe(error) || ["OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED"].includes(error.reason);
 }

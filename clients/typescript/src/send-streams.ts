@@ -1,10 +1,21 @@
 /** Sends single creates over SendJobs streams that stay open, or with CreateJob where that is not possible. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { type ClientDuplexStream, type StatusObject, status } from "@grpc/grpc-js";
-import { type Attempt, type Connection, pathOf, same, within } from "./connection.js";
-import { cannotServe, fieldsOf, fromRpc, fromStatus, isFromNetwork, networkError, RaftschedError } from "./errors.js";
+import { type Attempt, type Connection, FIRST_ATTEMPT_MS, pathOf, same, within } from "./connection.js";
+import {
+  cannotServe,
+  copyOf,
+  fieldsOf,
+  fromRpc,
+  fromStatus,
+  isFromNetwork,
+  networkError,
+  RaftschedError,
+  retryAfterMs,
+} from "./errors.js";
 import {
   CreateErrorSchema,
   CreateOutcomeSchema,
@@ -14,127 +25,223 @@ import {
   SendSchema,
 } from "./gen/raftsched/v1/job_pb.js";
 
-/** Proxies allow about 100 streams on a connection, and other calls need some of them. */
-const MAX_STREAMS = 32;
-/** A larger request uses CreateJob, so that it never meets the size limit of a stream's message. */
+/** The limits of a message. A larger request uses CreateJob. */
+const MAX_SENDS = 1_000;
 const MAX_SEND_BYTES = 512 << 10;
 /** A node ends an idle stream after 45 s. */
 const IDLE_MS = 30_000;
 /** A node sends a stream's headers at once. Without them, a balancer may have led the stream to a hung node. */
 const HEADERS_MS = 1_000;
-/** How long no stream is opened after a new one has failed. */
+/** A connection whose setup was slow leads to a busy node, so its first response may take a multiple of the excess. */
+const USUAL_SETUP_MS = 150;
+const SLACK_PER_SETUP = 20;
+const MAX_SLACK_MS = 10_000;
+/** The least time between two new streams, and thus between two connections that creates ask for. */
+const REOPEN_MS = 100;
+/**
+ * How long creates use CreateJob after a new stream has failed. The first period is short, because a slow node looks
+ * the same as a proxy that cannot stream.
+ */
+const FIRST_FALLBACK_MS = 5_000;
 const FALLBACK_MS = 60_000;
 
 /** An encoded CreateJobResponse, or the error of the create. */
 type Outcome = Uint8Array | RaftschedError;
 /** What became of a message. `end` is the status of a stream that ended without a response, which may be OK. */
-type Reply = { outcome: Outcome } | { end: RaftschedError };
+type Reply = { outcomes: Outcome[] } | { end: RaftschedError } | "no headers" | "overdue";
+
+interface Pending {
+  readonly attempt: Attempt;
+  readonly resolve: (outcome: Outcome | "again") => void;
+  isSent?: boolean;
+}
+
+/** What has gone wrong since a message was last served. */
+interface Trouble {
+  readonly sinceMs: number;
+  timeouts: number;
+  missedHeaders?: boolean;
+  fellBack?: boolean;
+}
 
 /**
- * The streams to one address. Each carries one create at a time. Behind an HTTP/2 balancer, each may lead to another
- * node, so a stream that works stays in use when its connection is replaced.
+ * Carries the creates to one address, on one stream with one message in flight. Creates that arrive meanwhile share the
+ * next message, so a slow node gets fewer messages, not more (rule C24).
  */
-export class SendPool {
-  /** The most recently used stream is last. */
-  #idle: SendStream[] = [];
-  #busy = 0;
-  #unaryUntilMs = 0;
+export class Sender {
+  readonly #waiting = new Set<Pending>();
+  #isRunning = false;
   #closed = false;
+  #stream?: SendStream;
+  #servedMs = -Infinity;
+  #trouble?: Trouble;
+  /** The extra time for the response of a node that is known to be busy. */
+  #slackMs = 0;
+  #unaryUntilMs = 0;
+  #pause?: { refusal: RaftschedError; untilMs: number };
+
+  constructor(
+    /** Returns the address's current connection. */
+    private readonly connect: () => Connection,
+    private readonly replace: (suspect: Connection) => void,
+  ) {}
+
+  /** The pause for which the node has asked, while it lasts. */
+  get pause(): { refusal: RaftschedError; untilMs: number } | undefined {
+    return this.#pause && performance.now() < this.#pause.untilMs ? this.#pause : undefined;
+  }
 
   async create(attempt: Attempt): Promise<Outcome> {
-    const { connection, request } = attempt;
-    const streamed = request.length <= MAX_SEND_BYTES && (await this.#stream(attempt));
-    if (streamed) return streamed;
-    attempt.connection = connection;
-    const outcome = await connection.unary(attempt);
+    const unsent = () => networkError(status.DEADLINE_EXCEEDED, "No connection established or free in time");
+    while (!this.#closed) {
+      const { pause } = this;
+      if (pause) return copyOf(pause.refusal);
+      attempt.connection = this.connect();
+      if (attempt.request.length > MAX_SEND_BYTES || performance.now() < this.#unaryUntilMs) break;
+      if (!this.#stream?.isUsable) {
+        const beganMs = performance.now();
+        if (!(await attempt.connection.waitForSetup(attempt))) return unsent();
+        if (!attempt.connection.isReady) break;
+        const slackMs = Math.min(SLACK_PER_SETUP * (performance.now() - beganMs - USUAL_SETUP_MS), MAX_SLACK_MS);
+        this.#slackMs = Math.max(this.#slackMs, slackMs);
+      }
+      let pending!: Pending;
+      const resolved = new Promise<Outcome | "again">((resolve) => {
+        pending = { attempt, resolve };
+      });
+      this.#waiting.add(pending);
+      if (!this.#isRunning) void this.#run();
+      const outcome = await within(resolved, attempt.deadlineMs, attempt.signal);
+      this.#waiting.delete(pending);
+      if (outcome === "again") continue;
+      attempt.streamed = true;
+      return outcome ?? (pending.isSent ? overdue() : unsent());
+    }
+    const outcome = await attempt.connection.unary(attempt);
     // If CreateJob fails too, streaming was not the problem.
-    if (outcome instanceof RaftschedError && cannotServe(outcome)) this.#unaryUntilMs = 0;
+    if (isUnserved(outcome)) this.#unaryUntilMs = 0;
+    this.#pauseFor(outcome);
     return outcome;
   }
 
-  /** Closes the idle streams that have not responded since that time. */
-  closeIdle(sinceMs = Infinity): void {
-    for (const stream of this.#idle) if (stream.respondedMs < sinceMs) stream.close();
-    this.#idle = this.#idle.filter(({ isOpen }) => isOpen);
-  }
-
-  /** Closes each stream as soon as it is idle. */
+  /** Closes the stream as soon as it is idle. */
   close(): void {
     this.#closed = true;
-    this.closeIdle();
+    if (!this.#isRunning) this.#stream?.close();
   }
 
-  /** Returns undefined if the create must use CreateJob. */
-  async #stream(attempt: Attempt): Promise<Outcome | undefined> {
-    const { connection, deadlineMs, signal } = attempt;
-    for (;;) {
-      attempt.connection = connection;
-      let stream = this.#takeIdle(connection.dialer.token());
-      const isNew = !stream;
-      if (!stream) {
-        if (!(await connection.waitForSetup(attempt))) {
-          return networkError(status.DEADLINE_EXCEEDED, "No connection established in time");
-        }
-        const isFull = this.#busy + this.#idle.length >= MAX_STREAMS;
-        if (isFull || !connection.isReady || performance.now() < this.#unaryUntilMs) return undefined;
-        stream = new SendStream(connection);
-      }
-      const reply = await this.#exchange(stream, attempt);
-      if (!reply) {
-        attempt.lost = true;
-        // A timer may fire a little early.
-        if (!stream.hasHeaders && !signal?.aborted && performance.now() < deadlineMs - 5) continue;
-        if (isNew && (!signal?.aborted || signal.reason?.name === "TimeoutError")) this.#fallBack();
-        return networkError(status.DEADLINE_EXCEEDED, "no response in time");
-      }
-      if ("outcome" in reply) return reply.outcome;
-      const isUnsupported = reply.end.code === status.UNIMPLEMENTED;
-      if (!isUnsupported && !isFromNetwork(reply.end)) return reply.end;
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    // The creates that a caller starts together share the first message.
+    await undefined;
+    while (this.#waiting.size) {
+      const stream = this.pause || performance.now() < this.#unaryUntilMs ? undefined : await this.#open();
+      const batch = this.#take();
+      const outcomes = stream && batch.length ? await this.#carry(stream, batch) : [];
+      if (outcomes.some((outcome) => this.#pauseFor(outcome))) this.#slackMs = FIRST_ATTEMPT_MS;
+      for (const [at, { resolve }] of batch.entries()) resolve(outcomes[at] ?? "again");
+    }
+    this.#isRunning = false;
+    if (this.#closed) this.close();
+  }
+
+  /** Returns the stream, or a new one in its place. Returns undefined if that has to wait for a connection. */
+  async #open(): Promise<SendStream | undefined> {
+    if (this.#stream?.isUsable) return this.#stream;
+    this.#stream?.close();
+    const waitMs = (this.#stream?.openedMs ?? -Infinity) + REOPEN_MS - performance.now();
+    if (waitMs > 0) await sleep(waitMs);
+    // The connection of a waiting create is not ready if it has been replaced or closed.
+    const [first] = this.#waiting;
+    if (!first?.attempt.connection.isReady) return undefined;
+    this.#stream = new SendStream(first.attempt.connection);
+    return this.#stream;
+  }
+
+  /** Returns the creates of the next message. */
+  #take(): Pending[] {
+    const batch = [];
+    let bytes = 0;
+    for (const pending of this.#waiting) {
+      const { request, trace, deadlineMs, signal } = pending.attempt;
+      bytes += request.length + (trace.tracestate?.length ?? 0);
+      if (batch.length === MAX_SENDS || (batch.length && bytes > MAX_SEND_BYTES)) break;
+      this.#waiting.delete(pending);
+      if (!signal?.aborted && performance.now() < deadlineMs) batch.push(pending);
+    }
+    return batch;
+  }
+
+  /** Sends one message, and decides whether to keep the stream and the connection. No outcomes mean another try. */
+  async #carry(stream: SendStream, batch: Pending[]): Promise<Outcome[]> {
+    const [beganMs, isNew] = [performance.now(), !stream.isUsed];
+    this.#trouble ??= { sinceMs: beganMs, timeouts: 0 };
+    const trouble = this.#trouble;
+    const timeoutMs = Math.max(...batch.map(({ attempt }) => Math.ceil(attempt.deadlineMs - beganMs)), 1);
+    // The wait may outlast the callers, because a short deadline says nothing about the node.
+    const waitMs = Math.max(timeoutMs, FIRST_ATTEMPT_MS << Math.min(trouble.timeouts, 2));
+    for (const pending of batch) pending.isSent = true;
+    const headersMs = isNew && !trouble.missedHeaders ? HEADERS_MS + this.#slackMs : undefined;
+    const reply = await stream.exchange(messageOf(batch, timeoutMs), waitMs + this.#slackMs, headersMs);
+    const nowMs = performance.now();
+    if (reply === "overdue") {
+      trouble.timeouts++;
+      this.#slackMs = 0;
+      this.#leave(stream);
+      if (isNew && nowMs - this.#servedMs > IDLE_MS) this.#fallBack(trouble);
+      return batch.map(overdue);
+    }
+    let isLost = true;
+    if (reply === "no headers") trouble.missedHeaders = true;
+    else if ("end" in reply && reply.end.code === status.UNIMPLEMENTED) {
+      isLost = false;
+      this.#unaryUntilMs = nowMs + FALLBACK_MS;
+    } else if ("end" in reply ? isFromNetwork(reply.end) : reply.outcomes.length !== batch.length) {
       // With the status OK, a node promises that the message had no effect.
-      attempt.lost ||= !isUnsupported && reply.end.code !== status.OK;
-      if (isNew) {
-        this.#fallBack();
-        return undefined;
-      }
-      this.closeIdle();
+      isLost = !("end" in reply && reply.end.code === status.OK);
+      if (isNew) this.#fallBack(trouble);
+    } else {
+      const outcomes = "end" in reply ? batch.map(() => copyOf(reply.end)) : reply.outcomes;
+      if (!outcomes.some(isUnserved)) [this.#servedMs, this.#trouble, this.#slackMs] = [nowMs, undefined, 0];
+      // A node that has merely run out of a short timeout is kept.
+      else if (nowMs - beganMs < timeoutMs / 2 || nowMs - trouble.sinceMs > FIRST_ATTEMPT_MS * 0.75)
+        this.#leave(stream);
+      return outcomes;
     }
+    stream.close();
+    for (const { attempt } of batch) attempt.lost ||= isLost;
+    return [];
   }
 
-  #takeIdle(token: string): SendStream | undefined {
-    for (;;) {
-      const stream = this.#idle.pop();
-      if (!stream || (stream.isOpen && stream.token === token)) return stream;
-      stream.close();
-    }
+  #leave(stream: SendStream): void {
+    stream.close();
+    this.replace(stream.connection);
   }
 
-  /** Sends the create, and then keeps the stream if its node can serve. */
-  async #exchange(stream: SendStream, attempt: Attempt): Promise<Reply | undefined> {
-    attempt.connection = stream.connection;
-    this.#busy++;
-    const reply = await stream.exchange(attempt);
-    this.#busy--;
-    const outcome = reply && "outcome" in reply && reply.outcome;
-    if (!outcome || this.#closed || (outcome instanceof RaftschedError && cannotServe(outcome))) stream.close();
-    else {
-      this.#idle.push(stream);
-      this.#unaryUntilMs = 0;
-    }
-    return reply;
+  #fallBack(trouble: Trouble): void {
+    this.#unaryUntilMs = performance.now() + (trouble.fellBack ? FALLBACK_MS : FIRST_FALLBACK_MS);
+    trouble.fellBack = true;
   }
 
-  #fallBack(): void {
-    this.#unaryUntilMs = performance.now() + FALLBACK_MS;
+  /** Pauses all creates if the outcome asks for that, and returns whether it does. */
+  #pauseFor(refusal: Outcome): boolean {
+    if (!(refusal instanceof RaftschedError && retryAfterMs(refusal))) return false;
+    this.#pause = { refusal, untilMs: performance.now() + retryAfterMs(refusal) * (1 + Math.random() / 2) };
+    return true;
   }
 }
+
+const overdue = () => networkError(status.DEADLINE_EXCEEDED, "no response in time");
+const isUnserved = (outcome: Outcome) => outcome instanceof RaftschedError && cannotServe(outcome);
 
 class SendStream {
   /** The access token in the stream's headers. */
   readonly token: string;
   isOpen = true;
   hasHeaders = false;
-  respondedMs = 0;
-  readonly #call: ClientDuplexStream<Buffer, Outcome>;
+  isUsed = false;
+  readonly openedMs = performance.now();
+  readonly #call: ClientDuplexStream<Buffer, Outcome[]>;
   /** Set while a message waits for its reply. */
   #resolve?: (reply: Reply) => void;
   readonly #expiry = setTimeout(() => this.#resolve || this.close(), IDLE_MS).unref();
@@ -142,16 +249,15 @@ class SendStream {
   constructor(readonly connection: Connection) {
     const { channel, dialer } = connection;
     this.token = dialer.token();
-    this.#call = channel.makeBidiStreamRequest(pathOf(JobService.method.sendJobs), same, outcomeOf, dialer.metadata());
+    this.#call = channel.makeBidiStreamRequest(pathOf(JobService.method.sendJobs), same, outcomesOf, dialer.metadata());
     // Error events are ignored, because the status event reports the same errors.
     this.#call.on("error", () => {});
     this.#call.on("metadata", () => {
       this.hasHeaders = true;
     });
-    this.#call.on("data", (outcome: Outcome) => {
-      this.respondedMs = performance.now();
+    this.#call.on("data", (outcomes: Outcome[]) => {
       this.#expiry.refresh();
-      this.#resolve?.({ outcome });
+      this.#resolve?.({ outcomes });
     });
     this.#call.on("status", (end: StatusObject) => {
       this.isOpen = false;
@@ -161,16 +267,23 @@ class SendStream {
     });
   }
 
-  /** Returns undefined if the attempt ends first, or if the stream's headers are overdue. */
-  async exchange(attempt: Attempt): Promise<Reply | undefined> {
-    const { deadlineMs, signal } = attempt;
-    const replied = new Promise<Reply>((resolve) => {
+  get isUsable(): boolean {
+    return this.isOpen && this.token === this.connection.dialer.token();
+  }
+
+  /** Only the callers keep the process alive while this waits. */
+  async exchange(message: Buffer, waitMs: number, headersMs?: number): Promise<Reply> {
+    const timers: NodeJS.Timeout[] = [];
+    const reply = await new Promise<Reply>((resolve) => {
+      // If the event loop was blocked, it first gets to read what has arrived meanwhile.
+      const after = (ms: number, act: () => void) => timers.push(setTimeout(() => setImmediate(act), ms).unref());
+      after(waitMs, () => resolve("overdue"));
+      if (headersMs) after(headersMs, () => this.hasHeaders || resolve("no headers"));
       this.#resolve = resolve;
+      this.isUsed = true;
+      this.#call.write(message);
     });
-    this.#call.write(messageOf(attempt));
-    let reply: Reply | undefined;
-    if (!this.hasHeaders) reply = await within(replied, Math.min(deadlineMs, performance.now() + HEADERS_MS), signal);
-    if (this.hasHeaders) reply ??= await within(replied, deadlineMs, signal);
+    timers.forEach(clearTimeout);
     this.#resolve = undefined;
     return reply;
   }
@@ -181,21 +294,28 @@ class SendStream {
   }
 }
 
-/** Wraps the request, which is encoded already, in a SendJobsRequest. */
-function messageOf({ request, trace, deadlineMs }: Attempt): Buffer {
+/** Wraps the requests, which are encoded already, in a SendJobsRequest. */
+function messageOf(batch: Pending[], leftMs: number): Buffer {
   const { sends, timeoutMs } = SendJobsRequestSchema.field;
-  const writer = new BinaryWriter().tag(sends.number, WireType.LengthDelimited).fork();
-  writer.tag(SendSchema.field.request.number, WireType.LengthDelimited).bytes(request);
-  for (const name of ["traceparent", "tracestate"] as const) {
-    if (trace[name]) writer.tag(SendSchema.field[name].number, WireType.LengthDelimited).string(trace[name]);
+  const writer = new BinaryWriter();
+  for (const { attempt } of batch) {
+    const { request, trace } = attempt;
+    writer.tag(sends.number, WireType.LengthDelimited).fork();
+    writer.tag(SendSchema.field.request.number, WireType.LengthDelimited).bytes(request);
+    for (const name of ["traceparent", "tracestate"] as const) {
+      if (trace[name]) writer.tag(SendSchema.field[name].number, WireType.LengthDelimited).string(trace[name]);
+    }
+    writer.join();
   }
-  const leftMs = Math.max(Math.ceil(deadlineMs - performance.now()), 1);
-  return Buffer.from(writer.join().tag(timeoutMs.number, WireType.Varint).uint32(leftMs).finish());
+  return Buffer.from(writer.tag(timeoutMs.number, WireType.Varint).uint32(leftMs).finish());
 }
 
 /** If this throws, grpc-js ends the stream with INTERNAL. */
-function outcomeOf(response: Buffer): Outcome {
-  const [outcome] = fieldsOf(response, SendJobsResponseSchema.field.outcomes.number);
+function outcomesOf(response: Buffer): Outcome[] {
+  return fieldsOf(response, SendJobsResponseSchema.field.outcomes.number).map(outcomeOf);
+}
+
+function outcomeOf(outcome: Uint8Array): Outcome {
   const [created] = fieldsOf(outcome, CreateOutcomeSchema.field.created.number);
   if (created) return created;
   const [error] = fieldsOf(outcome, CreateOutcomeSchema.field.error.number);

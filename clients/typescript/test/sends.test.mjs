@@ -26,8 +26,10 @@ async function scriptedNode(t, { hungStreams = 0 } = {}) {
   serve(JobService.method.sendJobs, "bidi", (call) => {
     if (hungStreams-- > 0) return;
     call.sendMetadata(new Metadata());
-    const respond = (outcome = CREATED) => call.write({ outcomes: [{ outcome }] });
-    call.on("data", ({ sends: [send] }) => events.emit("create", { call, send, respond }));
+    call.on("data", ({ sends }) => {
+      const respond = (outcome = CREATED) => call.write({ outcomes: sends.map(() => ({ outcome })) });
+      events.emit("create", { call, send: sends[0], sends, respond });
+    });
   });
   const port = await promisify(server.bindAsync).call(server, "127.0.0.1:0", ServerCredentials.createInsecure());
   const nodes = [`127.0.0.1:${port}`];
@@ -69,24 +71,20 @@ test("each create carries its own trace, also one that is too large for a stream
   assert.deepEqual([a.send.traceparent, b.send.traceparent, ...c.call.metadata.get("traceparent")], ["a", "b", "c"]);
 });
 
-test("a burst uses one connection and 32 streams", async (t) => {
+test("creates share the next message, and a close ends the stream but an abort does not", async (t) => {
   const { client, next } = await scriptedNode(t);
-  const creates = Array.from({ length: 40 }, () => client.create("mail"));
-  const arrivals = await Promise.all(creates.map(next));
-  assert.equal(arrivals.filter(({ send }) => send).length, 32);
-  assert.equal(new Set(arrivals.map(({ call }) => call.getPeer())).size, 1);
-  for (const { respond } of arrivals) respond();
-  await Promise.all(creates);
-});
-
-test("an abort and a close end their streams", async (t) => {
-  const { client, next, createOne } = await scriptedNode(t);
   const controller = new AbortController();
-  const [aborted, held] = [client.create("mail", { signal: controller.signal }), await next()];
+  const abortable = () => assert.rejects(client.create("mail", { signal: controller.signal }), { name: "AbortError" });
+  const [sent, held, unsent] = [abortable(), await next(), abortable()];
+  const creates = Array.from({ length: 40 }, () => client.create("mail"));
   controller.abort();
-  await Promise.all([assert.rejects(aborted, { name: "AbortError" }), once(held.call, "cancelled")]);
-  const { call, send } = await createOne();
-  assert.ok(send);
+  await Promise.all([sent, unsent]);
+  held.respond();
+  const { call, sends, respond } = await next();
+  assert.equal(call, held.call);
+  assert.equal(sends.length, 40);
+  respond();
+  await Promise.all(creates);
   client.close();
   await once(call, "cancelled");
 });
@@ -96,16 +94,16 @@ test("a stream without headers gives way to another stream", async (t) => {
   assert.ok((await createOne()).send);
 });
 
-test("a stream that works outlasts the replacement of its connection", async (t) => {
-  const { client, next, createOne } = await scriptedNode(t);
-  const [first, good] = [client.create("mail"), await next()];
-  const [second, bad] = [client.create("mail"), await next()];
+test("waiting creates leave a node that cannot serve", async (t) => {
+  const { client, next } = await scriptedNode(t);
+  const controller = new AbortController();
+  const [first, bad] = [client.create("mail", { signal: controller.signal }), await next()];
+  const [second, peer] = [client.create("mail"), bad.call.getPeer()];
+  controller.abort();
+  await assert.rejects(first, { name: "AbortError" });
   bad.respond({ case: "error", value: { code: status.UNAVAILABLE } });
-  const retry = await next();
-  assert.notEqual(retry.call.getPeer(), good.call.getPeer());
-  good.respond();
-  await first;
-  assert.equal((await createOne()).call, good.call);
-  retry.respond();
+  const { call, respond } = await next();
+  assert.notEqual(call.getPeer(), peer);
+  respond();
   await second;
 });

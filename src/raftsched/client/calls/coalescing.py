@@ -29,9 +29,9 @@ from raftsched.client.transport.failover import (
     error_of,
     final_error,
     more_informative,
-    retry_after_s,
 )
 from raftsched.client.transport.network import was_never_sent
+from raftsched.client.transport.send_streams import retry_after_s
 from raftsched.client.transport.stubs import Metadata, Method, Response, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 

@@ -26,7 +26,7 @@ from raftsched.client.errors import (
 from raftsched.client.transport import blocking
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
-from raftsched.client.transport.send_streams import StreamSupport
+from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.client.transport.target import Target
 
@@ -46,7 +46,6 @@ _HUNG_ATTEMPTS = 2
 _MIN_ROUND = 3
 # After an overloaded node's `retry_after_ms`, a call is retried only if this much of its timeout is left.
 _MIN_RETRY_S = 0.25
-_RETRY_AFTER = "retry_after_ms"
 # After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
 # timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
 _COOLDOWN_S = 1.0
@@ -88,12 +87,6 @@ def error_of(error: RaftschedError, *, mutates: bool) -> RaftschedError:
             f"No complete response arrived, so the request may have been applied: {error}", code=error.status_code
         )
     return error
-
-
-def retry_after_s(error: RaftschedError) -> float:
-    """Returns the pause for which an overloaded node has asked, or 0."""
-    text = error.metadata.get(_RETRY_AFTER, "")
-    return int(text) / 1000 if text.isdecimal() else 0.0
 
 
 def blames_connection(error: RaftschedError) -> bool:
@@ -340,7 +333,7 @@ async def _pause_for_overload(refusal: RaftschedError, best_error: RaftschedErro
     """Sleeps for at least the time that the node has asked for. Raises `best_error` if no retry would fit after it."""
     wait_s = retry_after_s(refusal) * random.uniform(1.0, 1.5)
     if blocking.now_s() + wait_s + _MIN_RETRY_S >= deadline_s:
-        best_error.metadata[_RETRY_AFTER] = refusal.metadata[_RETRY_AFTER]
+        best_error.metadata[RETRY_AFTER] = refusal.metadata[RETRY_AFTER]
         raise best_error
     await blocking.sleep(wait_s)
 

@@ -3,17 +3,19 @@
 The connections keep the streams (`Channel.exchange`). Nodes before 0.5.0 and some proxies need the unary calls.
 """
 
+import copy
 import math
 from collections.abc import Sequence
 
 from google.rpc import code_pb2
 
-from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.client.errors import RaftschedError, Unavailable, from_refusal
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, incomplete_response, was_never_sent
 from raftsched.client.transport.stubs import Metadata, Stubs
 from raftsched.v1 import job_pb2
 
+RETRY_AFTER = "retry_after_ms"
 _PATH = "/raftsched.v1.JobService/SendJobs"
 _TRACE_HEADERS = ("traceparent", "tracestate")
 # The limits of a message and of its `timeout_ms`. The former leaves a margin below job.proto's 1 MiB.
@@ -26,19 +28,51 @@ _PROVEN_S = 10.0
 _UNARY_PERIODS_S = (5.0, 60.0, 300.0)
 
 
+def retry_after_s(error: RaftschedError) -> float:
+    """Returns the pause for which an overloaded node has asked, or 0."""
+    text = error.metadata.get(RETRY_AFTER, "")
+    return int(text) / 1000 if text.isdecimal() else 0.0
+
+
 class StreamSupport:
-    """Whether streams work at one address. Threads share it without a lock; a race changes one period's length."""
+    """Whether streams work at one address, and whether creates pause there.
+
+    Threads share it without a lock; a race changes one period's length.
+    """
 
     def __init__(self) -> None:
         # When a stream last responded, how many unary periods have begun since, and when the latest one ends.
         self._responded_s = -math.inf
         self._periods = 0
         self._unary_until_s = 0.0
+        # The end of the latest pause, and the refusal that asked for it.
+        self._pause: tuple[float, RaftschedError] | None = None
 
     async def send(
         self, stubs: Stubs, request: job_pb2.SendJobsRequest, timeout_s: float, metadata: Metadata
     ) -> Sequence[job_pb2.CreateOutcome]:
         """Returns the outcome of each send, or raises an error that concerns them all."""
+        if (pause := self._pause) and (left_ms := int((pause[0] - blocking.now_s()) * 1000)) > 0:
+            refusal = copy.copy(pause[1])
+            refusal.metadata = {**refusal.metadata, RETRY_AFTER: str(left_ms)}
+            raise refusal
+        try:
+            outcomes = await self._send(stubs, request, timeout_s, metadata)
+        except RaftschedError as error:
+            self._pause_for(error)
+            raise
+        # A node admits or refuses a message as a whole.
+        if outcomes[-1].error.code == code_pb2.RESOURCE_EXHAUSTED:
+            self._pause_for(from_refusal(outcomes[-1].error))
+        return outcomes
+
+    def _pause_for(self, error: RaftschedError) -> None:
+        if pause_s := retry_after_s(error):
+            self._pause = blocking.now_s() + pause_s, copy.copy(error)
+
+    async def _send(
+        self, stubs: Stubs, request: job_pb2.SendJobsRequest, timeout_s: float, metadata: Metadata
+    ) -> Sequence[job_pb2.CreateOutcome]:
         began_s = blocking.now_s()
         metadata = tuple([header for header in metadata if header[0] not in _TRACE_HEADERS])
         # A stream would save an in-process test cluster nothing, and leave tasks on the test's event loop.

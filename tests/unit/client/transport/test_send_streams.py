@@ -113,19 +113,21 @@ async def test_a_peer_that_cannot_stream_gets_unary_calls(connect, monkeypatch, 
 
 
 async def test_an_overloaded_node_gets_its_pause_and_keeps_its_stream(connect, monkeypatch) -> None:
-    pauses_s = []
+    pauses_s, real_sleep = [], blocking.sleep
 
     async def sleep(duration_s: float) -> None:
         pauses_s.append(duration_s)
+        await real_sleep(duration_s)
 
     monkeypatch.setattr(blocking, "sleep", sleep)
     async with JobsNode() as node:
         create = connect(node.address)
-        node.refusals[""] = create_error(Code.RESOURCE_EXHAUSTED, "OVERLOADED", retry_after_ms="1000000000")
-        with pytest.raises(Overloaded):
-            await create()
         node.refusals[""] = create_error(Code.RESOURCE_EXHAUSTED, "OVERLOADED", retry_after_ms="400")
         await create()
+        node.refusals[""] = create_error(Code.RESOURCE_EXHAUSTED, "OVERLOADED", retry_after_ms="1000000000")
+        for _ in range(2):
+            with pytest.raises(Overloaded):
+                await create()
         assert [len(messages) for _, messages in node.send_streams] == [3]
     assert pauses_s == [pytest.approx(0.5, abs=0.1)]
 
