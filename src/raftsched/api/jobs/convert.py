@@ -52,6 +52,8 @@ _FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
 # Stands for a job key or a concurrency key, whose presence decides which other settings are valid.
 _ANY_KEY = "any"
+# A longer rest is not cached, which bounds the memory that requests can occupy.
+_MOST_CACHED_BYTES = 1_024
 _TIED_TO_SCHEDULE = "start_delay", "end_delay", "max_delay", "catch_up_interval"
 
 
@@ -263,7 +265,8 @@ class CommandBuilder:
         The settings and the schedule are cached separately, since a batch has far fewer of each than of combinations.
         """
         stop_if_abandoned()
-        if kind in ("", "dependencies") or seed is not None or not (settings := _independent_settings(rest, kind)):
+        is_shared = kind not in ("", "dependencies") and seed is None and len(rest) <= _MOST_CACHED_BYTES
+        if not is_shared or not (settings := _independent_settings(rest, kind)):
             return self._add_whole(_whole_job(rest, kind, schedule, seed), waits_for)
         template, policy, namespace = settings
         if (times := self._times.get(asked := (kind, schedule, namespace))) is None:

@@ -12,6 +12,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.jobs import convert
 from raftsched.api.jobs.convert import CommandBuilder, parts_of
 from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules import cached_crons
@@ -88,6 +89,12 @@ def test_sends_that_are_converted_together_equal_those_that_are_converted_alone(
         alone = request_of(command_pb2.Command(create_jobs=command([one], 2)))
         alone.ClearField("key")
         assert together == alone
+
+
+def test_a_large_job_does_not_stay_in_the_cache_of_settings() -> None:
+    before = convert._independent_settings.cache_info()
+    assert len(command([job(wait_reason="x" * 100_000)], 2).jobs) == 1
+    assert convert._independent_settings.cache_info() == before
 
 
 def test_both_forms_have_the_same_job_keys() -> None:
