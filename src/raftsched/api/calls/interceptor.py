@@ -93,7 +93,7 @@ class CallInterceptor(Interceptor):
         if method == SEND_JOBS:
             return self._wrap_sends(handler, behaviour)
         checked = not handler.request_streaming and method.startswith(PUBLIC_PREFIX)
-        # Long polls have a limit of their own, and their duration is no latency.
+        # Long polls have a limit of their own.
         counted = checked and not handler.response_streaming and method != WAIT_FOR_RESULTS
 
         if inspect.isasyncgenfunction(behaviour):
@@ -110,6 +110,9 @@ class CallInterceptor(Interceptor):
             async with self._map_errors(context, method):
                 if isinstance(request, DecodeError | RaftschedError):
                     raise request
+                if method == WAIT_FOR_RESULTS:
+                    with self.meters.timed(None):
+                        return await behaviour(request, context)
                 if not counted:
                     return await behaviour(request, context)
                 with self.meters.timed(method), _Admission(self):

@@ -32,8 +32,8 @@ class CallMeters:
         self._durations = Meter(most=15, names=2, bounds=(0.005, 0.025, 0.1, 0.5, 2.5))
 
     @contextmanager
-    def timed(self, method: str) -> Iterator[None]:
-        """Measures the call in the block."""
+    def timed(self, method: str | None) -> Iterator[None]:
+        """Measures the call in the block. Without `method` it is only counted, as a long poll is."""
         began_s = monotonic()
         try:
             yield
@@ -42,10 +42,11 @@ class CallMeters:
             raise
         self.record(method, "OK", began_s)
 
-    def record(self, method: str, code: str, began_s: float) -> None:
+    def record(self, method: str | None, code: str, began_s: float) -> None:
         now_s = monotonic()
         self._by_code[code,].add()
-        self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
+        if method is not None:
+            self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
 
     def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
         yield counters("rpcs_total", "Completed gRPC and REST calls, excluding streams.", ["code"], self._by_code)
