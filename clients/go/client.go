@@ -131,6 +131,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		cancel()
 		release()
 		if err == nil {
+			c.endTimeoutAvoidance(node)
 			if indexed, ok := response.(interface{ GetIndex() uint64 }); ok {
 				c.observeIndex(indexed.GetIndex())
 			}
@@ -273,6 +274,17 @@ func (c *Client) avoid(node *node, duration time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	node.avoidUntil = time.Now().Add(duration)
+	node.timedOut = duration == avoidAfterTimeout
+}
+
+// endTimeoutAvoidance notes that a node does not hang. Callers with short deadlines would otherwise make the client
+// avoid every node, and so rotate through a hung one too.
+func (c *Client) endTimeoutAvoidance(node *node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if node.timedOut {
+		node.avoidUntil, node.timedOut = time.Time{}, false
+	}
 }
 
 func outcomeUnknown(last *Error) *Error {

@@ -15,8 +15,9 @@ import (
 // because a balancer may lead a new connection to another node. The calls and streams on a replaced channel may finish.
 type node struct {
 	dial func() (*grpc.ClientConn, error)
-	// The client's lock guards avoidUntil.
+	// The client's lock guards avoidUntil, and timedOut, which says that a timeout has set it.
 	avoidUntil time.Time
+	timedOut   bool
 	sends      sender
 
 	mu      sync.Mutex

@@ -253,3 +253,14 @@ func TestAnOverloadedNodeKeepsItsConnectionAndSetsTheDelay(t *testing.T) {
 	equal(t, (<-done).(*Error).Reason, "OVERLOADED")
 	equal(t, len(n.arrivals), 0)
 }
+
+func TestANodeThatRespondsAfterATimeoutIsNoLongerAvoided(t *testing.T) {
+	n := newScriptedNode(t)
+	node := n.client.nodes[0]
+	n.client.avoid(node, avoidAfterTimeout)
+	go func() { (<-n.arrivals).reply <- nil }()
+	must(n.client.Create(context.Background(), "h", nil))
+	if !node.avoidUntil.IsZero() {
+		t.Fatal("the node is still avoided")
+	}
+}

@@ -66,6 +66,8 @@ interface Node {
   connection?: Connection;
   sends: Sender;
   avoidUntilMs: number;
+  /** Whether a timeout has set `avoidUntilMs`. Any response then ends that, since the node does not hang. */
+  timedOut?: boolean;
 }
 
 export class Channels {
@@ -132,6 +134,7 @@ export class Channels {
       const attempt: Attempt = { method, request: encoded, trace, deadlineMs: endMs, signal, connection };
       const response = await (isCreate ? node.sends.create(attempt) : connection.unary(attempt));
       if (!(response instanceof RaftschedError)) {
+        if (node.timedOut) node.avoidUntilMs = 0;
         const message = decodeResponse(method.output, response);
         if ("index" in message && typeof message.index === "bigint") this.#observeIndex(message.index);
         if (isMessage(message, BulkCreateJobsResponseSchema)) {
@@ -162,6 +165,7 @@ export class Channels {
       const afterMs = retryAfterMs(response);
       const avoidMs = timedOut ? AVOID_AFTER_TIMEOUT_MS : Math.max(AVOID_AFTER_ERROR_MS, afterMs * 1.5);
       node.avoidUntilMs = performance.now() + avoidMs;
+      node.timedOut = timedOut;
       if (cannotServe(response) && !attempt.streamed) {
         this.#replace(node, attempt.connection, timedOut && endMs < deadlineMs);
       }
