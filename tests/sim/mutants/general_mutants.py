@@ -291,7 +291,7 @@ GENERAL_MUTANTS = (
         ("workers",),
         client_pause_s=(0.05, 0.3),
         fault_s=20.0,
-        first_seed=14,
+        first_seed=27,
     ),
     Mutant(
         "gives a key away",

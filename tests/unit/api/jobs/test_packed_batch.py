@@ -4,7 +4,6 @@ import cProfile
 import random
 from collections.abc import Callable
 from contextlib import closing
-from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -25,13 +24,11 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.commands.create_many import request_of
 from raftsched.state.results import JobsCreated, Rejected
 from raftsched.store.jobs.job_table import PAGE_IDS
-from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import job_pb2
+from tests.unit.api.jobs.random_jobs import UNKNOWN_FIELD, any_job, job
 from tests.unit.state.support.machines import START_MS, Node, profile
 
-LABELS = [("a", ""), ("a", "ü\u00a0"), ("ab", "c"), ("z", "1"), ("z", "2"), (WATCH_LABEL, WATCH_VALUE)]
 DAILY = job_pb2.Cron(expression="@daily").SerializeToString()
-UNKNOWN_FIELD = b"\xf8\x7f\x01"
 
 
 def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.CreateJobs:
@@ -39,31 +36,6 @@ def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.Create
     create = convert_request(request, START_MS, no_calendar, level=level).create_jobs
     assert request == job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
     return create
-
-
-def job(**fields: Any) -> job_pb2.Job:
-    return job_pb2.Job(**{"handler": "h", "run_at": {}, **fields})
-
-
-def any_job(rng: random.Random) -> job_pb2.Job:
-    span = timedelta(seconds=rng.randint(1, 3))
-    schedules = [
-        {},
-        {"run_at": {"seconds": START_MS // 1000 + rng.randint(-2, 2), "nanos": rng.randrange(2)}},
-        {"delay": span * rng.randrange(2)},
-        {"cron": {"expression": f"{rng.choice('01H~')} 0 1 * *"}},
-        {"interval": {"every": span}, "start_delay": rng.choice([None, span])},
-    ]
-    return job(
-        name=rng.choice([None, f"näme {rng.random()}"]),
-        namespace=rng.choice(["", "default", "other"]),
-        payload=rng.randbytes(rng.randrange(3)),
-        labels=dict(rng.sample(LABELS, rng.randrange(4))),
-        tenant=rng.choice(["", "a", "ü" * limits.TENANT_MAX_LENGTH]),
-        **rng.choice([{}, {"concurrency_key": f"k{rng.randrange(9)}", "concurrency_limit": rng.randrange(3)}]),
-        jitter=rng.choice([None, span]),
-        **rng.choice(schedules),
-    )
 
 
 def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from raftsched.api.http.calls import CallContext
 from raftsched.api.jobs.service import JobService
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.v1 import job_pb2
-from tests.unit.api.jobs.test_packed_batch import UNKNOWN_FIELD, any_job, job
+from tests.unit.api.jobs.random_jobs import UNKNOWN_FIELD, any_job, job
 from tests.unit.api.support import LocalCore
 
 
