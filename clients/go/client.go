@@ -143,14 +143,17 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			c.observeIndex(index)
 		}
 		inDoubt = inDoubt || got.lost
+		// Retries with even less time would only lengthen the backlog.
+		deadline, _ := ctx.Deadline()
+		isTooLate := got.shed && attempt >= len(c.nodes) && deadline.Sub(began) <= timeout
 		// This attempt was rejected, but an earlier attempt may still have taken effect.
-		if inDoubt && failure.Reason == "DISKS_NEARLY_FULL" {
+		if inDoubt && (isTooLate || failure.Reason == "DISKS_NEARLY_FULL") {
 			return outcomeUnknown(failure)
 		}
 		if ctx.Err() == nil && c.config.tokens.hasReplacement(token, failure) {
 			continue
 		}
-		if !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
+		if isTooLate || !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
 			return failure
 		}
 		if (requestID != "" || isBulk) && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && got.reached) {

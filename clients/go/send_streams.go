@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -21,8 +22,8 @@ import (
 )
 
 const (
-	// The limits of a message. A larger request uses CreateJob.
-	maxSends     = 1000
+	// The limits of a message. A larger request uses CreateJob. A node's admission control counts at most 250 sends.
+	maxSends     = 250
 	maxSendBytes = 512 << 10
 	// A node ends an idle stream after 45 s.
 	sendStreamIdleTimeout = 30 * time.Second
@@ -43,6 +44,12 @@ const (
 )
 
 var errNoHeaders = status.Error(codes.Unavailable, "the headers of a new stream are overdue")
+
+// backlogged is the status of a create that the sender itself refuses. WithDetails cannot fail for these values.
+var backlogged, _ = status.New(codes.ResourceExhausted, "this client creates jobs faster than the node accepts them").
+	WithDetails(&errdetails.ErrorInfo{Domain: "raftsched", Reason: "OVERLOADED"})
+
+var backloggedOutcome = failedOutcome(backlogged.Err())
 
 // preferStream marks a call of CreateJob that may travel on a SendJobs stream.
 var preferStream grpc.CallOption = streamOption{}
@@ -69,6 +76,8 @@ type sender struct {
 	stream *sendStream
 	// When the latest stream was opened, and when a message was last served.
 	opened, served time.Time
+	// roundTrip is how long that message took.
+	roundTrip time.Duration
 	trouble
 }
 
@@ -111,6 +120,8 @@ type delivery struct {
 	reached bool
 	// lost means that a stream broke while it carried the request, which may have taken effect.
 	lost bool
+	// shed means that the sender refused the attempt, because it had too little time left for the backlog.
+	shed bool
 }
 
 // create makes one attempt of a create, on the stream if possible and otherwise with CreateJob. ctx has a deadline.
@@ -118,8 +129,12 @@ func (s *sender) create(
 	ctx context.Context, channel *grpc.ClientConn, request *pb.CreateJobRequest, response *pb.CreateJobResponse,
 ) (got delivery, err error) {
 	send, headers := newSend(ctx, request)
-	pending := &pendingSend{ctx: ctx, send: send, size: proto.Size(send), done: make(chan *pb.CreateOutcome, 1)}
-	if s.enqueue(pending, headers) {
+	// A send that cannot be encoded would break the stream. As unknown fields, the bytes are not encoded again.
+	wire, err := proto.Marshal(send)
+	send.Reset()
+	send.ProtoReflect().SetUnknown(wire)
+	pending := &pendingSend{ctx: ctx, send: send, size: len(wire), done: make(chan *pb.CreateOutcome, 1)}
+	if err == nil && s.enqueue(pending, headers) {
 		var outcome *pb.CreateOutcome
 		select {
 		case outcome = <-pending.done:
@@ -129,6 +144,7 @@ func (s *sender) create(
 		s.mu.Lock()
 		got = pending.got
 		s.mu.Unlock()
+		got.shed = outcome == backloggedOutcome
 		if got.streamed = outcome != nil; got.streamed {
 			proto.Merge(response, outcome.GetCreated())
 			return got, outcomeError(outcome)
@@ -185,7 +201,7 @@ func (s *sender) run(start time.Time) {
 func (s *sender) take() (batch []*pendingSend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, size := time.Now(), 0
+	now, size, fitting := time.Now(), 0, s.newestFitting()
 	for len(s.waiting) > 0 && len(batch) < maxSends && size+s.waiting[0].size <= maxSendBytes {
 		switch next := s.waiting[0]; {
 		case next.ctx.Err() != nil:
@@ -193,6 +209,9 @@ func (s *sender) take() (batch []*pendingSend) {
 			next.done <- failedOutcome(s.refusal)
 		case now.Before(s.unaryUntil):
 			next.done <- nil
+		case len(s.waiting) > fitting && longestTimeout(s.waiting[:1]) < 2*s.roundTrip:
+			// Under a backlog, the oldest creates would fill every message and then expire in flight.
+			next.done <- backloggedOutcome
 		default:
 			batch, size = append(batch, next), size+next.size
 		}
@@ -200,6 +219,18 @@ func (s *sender) take() (batch []*pendingSend) {
 	}
 	s.running = batch != nil
 	return batch
+}
+
+// newestFitting returns how many of the newest creates fit into one message. Any others are a backlog.
+func (s *sender) newestFitting() (count int) {
+	size := 0
+	for _, pending := range slices.Backward(s.waiting) {
+		if size += pending.size; count == maxSends || size > maxSendBytes {
+			break
+		}
+		count++
+	}
+	return count
 }
 
 // carry sends one message, and decides whether to keep the stream and the connection. It returns the outcomes, an
@@ -225,7 +256,7 @@ func (s *sender) carry(batch []*pendingSend) ([]*pb.CreateOutcome, error) {
 			return outcome.GetError() != nil && cannotServe(outcomeError(outcome))
 		}
 		if (err == nil || !cannotServe(err)) && !slices.ContainsFunc(outcomes, isUnserved) {
-			s.served, s.trouble = time.Now(), trouble{}
+			s.served, s.roundTrip, s.trouble = time.Now(), time.Since(began), trouble{}
 		} else if time.Since(began) < timeout/2 || time.Since(s.failingSince) > firstAttemptTimeout*3/4 {
 			// The node has not merely run out of a short timeout.
 			s.leave()
@@ -294,7 +325,7 @@ func (s *sender) exchange(batch []*pendingSend, wait time.Duration) (outcomes []
 	isNew := !stream.used
 	if stream.call == nil {
 		began := time.Now()
-		stream.expiry.Reset(max(wait, connectTimeout))
+		stream.expiry.Reset(wait + s.slack)
 		if stream.call, err = pb.NewJobServiceClient(stream.channel).SendJobs(stream.ctx); err != nil {
 			return nil, false, err
 		}

@@ -264,3 +264,42 @@ func TestANodeThatRespondsAfterATimeoutIsNoLongerAvoided(t *testing.T) {
 		t.Fatal("the node is still avoided")
 	}
 }
+
+func TestInvalidUTF8FailsOnlyItsOwnCreate(t *testing.T) {
+	ctx, n := t.Context(), newScriptedNode(t)
+	first := n.createOne(ctx)
+	_, err := n.client.Create(ctx, "mail", nil, Label("place", "caf\xc3"))
+	equal(t, status.Code(err), codes.Internal)
+	err = <-n.create(metadata.AppendToOutgoingContext(ctx, "traceparent", "caf\xc3"))
+	equal(t, status.Code(err), codes.Internal)
+	equal(t, n.createOne(ctx).ctx == first.ctx, true)
+}
+
+func TestOnlyABacklogRefusesCreatesWithLessThanTwoRoundTripsLeft(t *testing.T) {
+	for _, c := range []struct{ count, size, roundTrips, refused, sent int }{
+		{1, maxSendBytes, 1, 0, 1}, {300, 1, 1, 50, 250}, {300, 1, 3, 0, 250}, {5, maxSendBytes / 2, 1, 3, 2},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(c.roundTrips)*time.Hour)
+		defer cancel()
+		pending := &pendingSend{ctx: ctx, size: c.size, done: make(chan *pb.CreateOutcome, c.count)}
+		s := sender{roundTrip: time.Hour, waiting: slices.Repeat([]*pendingSend{pending}, c.count)}
+		equal(t, len(s.take()), c.sent)
+		equal(t, len(pending.done), c.refused)
+		for range len(pending.done) {
+			equal(t, errorInfo(outcomeError(<-pending.done)).GetReason(), "OVERLOADED")
+		}
+	}
+}
+
+func TestAHungSetupEndsWithTheWaitAndNotWithTheConnectTimeout(t *testing.T) {
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer listener.Close()
+	client := must(NewClient(Config{Nodes: []string{listener.Addr().String()}}))
+	defer client.Close()
+	sends := &client.nodes[0].sends
+	sends.openStream().channel.Connect()
+	// Once this is accepted, gRPC's own timeout runs, which would end the setup with Unavailable.
+	defer must(listener.Accept()).Close()
+	_, _, err := sends.exchange(nil, time.Millisecond)
+	equal(t, status.Code(err), codes.Canceled)
+}

@@ -161,6 +161,8 @@ export class Channels {
       if (!bestError || !isFromNetwork(response) || (isFromNetwork(bestError) && performance.now() < deadlineMs - 5)) {
         bestError = response;
       }
+      // Retries with even less time would only lengthen the backlog.
+      if (attempt.shed && attempts >= this.#nodes.length && endMs === deadlineMs) break;
       const timedOut = response.code === status.DEADLINE_EXCEEDED;
       const afterMs = retryAfterMs(response);
       const avoidMs = timedOut ? AVOID_AFTER_TIMEOUT_MS : Math.max(AVOID_AFTER_ERROR_MS, afterMs * 1.5);

@@ -24,6 +24,8 @@ export interface Attempt {
   connection: Connection;
   /** Whether a stream broke while it carried the request, which may have taken effect. */
   lost?: boolean;
+  /** The sender refused the attempt, because it had too little time left for the backlog. */
+  shed?: boolean;
   /** Whether the attempt ended in a Sender, which judges the connection itself. */
   streamed?: boolean;
 }

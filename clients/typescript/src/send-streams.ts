@@ -25,8 +25,8 @@ import {
   SendSchema,
 } from "./gen/raftsched/v1/job_pb.js";
 
-/** The limits of a message. A larger request uses CreateJob. */
-const MAX_SENDS = 1_000;
+/** The limits of a message. A larger request uses CreateJob. A node's admission control counts at most 250 sends. */
+const MAX_SENDS = 250;
 const MAX_SEND_BYTES = 512 << 10;
 /** A node ends an idle stream after 45 s. */
 const IDLE_MS = 30_000;
@@ -73,7 +73,9 @@ export class Sender {
   #isRunning = false;
   #closed = false;
   #stream?: SendStream;
+  /** When a message was last served, and how long it took. */
   #servedMs = -Infinity;
+  #roundTripMs = 0;
   #trouble?: Trouble;
   /** The extra time for the response of a node that is known to be busy. */
   #slackMs = 0;
@@ -162,12 +164,23 @@ export class Sender {
   #take(): Pending[] {
     const batch = [];
     let bytes = 0;
+    let waitingBytes = 0;
+    for (const pending of this.#waiting) waitingBytes += sizeOf(pending);
     for (const pending of this.#waiting) {
-      const { request, trace, deadlineMs, signal } = pending.attempt;
-      bytes += request.length + (trace.tracestate?.length ?? 0);
-      if (batch.length === MAX_SENDS || (batch.length && bytes > MAX_SEND_BYTES)) break;
+      if (!fits(batch.length + 1, bytes + sizeOf(pending))) break;
+      const hasBacklog = !fits(this.#waiting.size, waitingBytes);
       this.#waiting.delete(pending);
-      if (!signal?.aborted && performance.now() < deadlineMs) batch.push(pending);
+      waitingBytes -= sizeOf(pending);
+      const leftMs = pending.attempt.deadlineMs - performance.now();
+      if (pending.attempt.signal?.aborted || leftMs <= 0) continue;
+      // Under a backlog, the oldest creates would fill every message and then expire in flight.
+      if (hasBacklog && leftMs < 2 * this.#roundTripMs) {
+        pending.attempt.shed = true;
+        pending.resolve(backlogged());
+      } else {
+        batch.push(pending);
+        bytes += sizeOf(pending);
+      }
     }
     return batch;
   }
@@ -202,7 +215,8 @@ export class Sender {
       if (isNew) this.#fallBack(trouble);
     } else {
       const outcomes = "end" in reply ? batch.map(() => copyOf(reply.end)) : reply.outcomes;
-      if (!outcomes.some(isUnserved)) [this.#servedMs, this.#trouble, this.#slackMs] = [nowMs, undefined, 0];
+      if (!outcomes.some(isUnserved))
+        [this.#servedMs, this.#roundTripMs, this.#trouble, this.#slackMs] = [nowMs, nowMs - beganMs, undefined, 0];
       // A node that has merely run out of a short timeout is kept.
       else if (nowMs - beganMs < timeoutMs / 2 || nowMs - trouble.sinceMs > FIRST_ATTEMPT_MS * 0.75)
         this.#leave(stream);
@@ -231,6 +245,14 @@ export class Sender {
   }
 }
 
+const sizeOf = ({ attempt }: Pending) => attempt.request.length + (attempt.trace.tracestate?.length ?? 0);
+const fits = (sends: number, bytes: number) => sends === 1 || (sends <= MAX_SENDS && bytes <= MAX_SEND_BYTES);
+const backlogged = () =>
+  new RaftschedError(
+    status.RESOURCE_EXHAUSTED,
+    "OVERLOADED",
+    "this client creates jobs faster than the node accepts them",
+  );
 const overdue = () => networkError(status.DEADLINE_EXCEEDED, "no response in time");
 const isUnserved = (outcome: Outcome) => outcome instanceof RaftschedError && cannotServe(outcome);
 

@@ -107,3 +107,18 @@ test("waiting creates leave a node that cannot serve", async (t) => {
   respond();
   await second;
 });
+
+test("under a backlog, the oldest creates give way if they have less than two round trips left", async (t) => {
+  let nowMs = performance.now();
+  t.mock.method(performance, "now", () => nowMs);
+  const { client, next } = await scriptedNode(t);
+  const [first, slow] = [client.create("mail"), await next()];
+  const oldest = assert.rejects(client.create("oldest", { timeoutMs: 2_500 }), { reason: "OVERLOADED" });
+  const creates = Array.from({ length: 250 }, () => client.create("mail"));
+  nowMs += 2_000;
+  slow.respond();
+  const { send, sends, respond } = await next();
+  assert.deepEqual([send.request.job.handler, sends.length], ["mail", 250]);
+  respond();
+  await Promise.all([first, oldest, ...creates]);
+});
