@@ -7,7 +7,7 @@ executions.
 
 import math
 import sys
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -44,6 +44,7 @@ RETRIES_AT_ONCE, _RETRY_WITHIN_S = 4, 2.0
 _GUESS_GROWTH, _LEAST_GUESS = 4, 16
 # How often each stream's group is checked against its session's handlers, which commands of other nodes can change.
 REVIEW_EVERY_S = 1.0
+_REMEMBERED_TOKENS = 10_000
 
 
 @dataclass(slots=True, eq=False)
@@ -132,6 +133,10 @@ class LeasePlanner:
         # The number of due jobs that are being created; see `expect`.
         self._to_fire = 0
         self._is_stopped = False
+        # The tokens of the latest leases that are not exclusive (`Leased.is_exclusive`).
+        self.unhurried_tokens: OrderedDict[int, None] = OrderedDict()
+        # When the latest exclusive lease was granted.
+        self.exclusive_s = -math.inf
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
         # When the streams were last reviewed, and the level at that time.
@@ -397,10 +402,19 @@ class LeasePlanner:
                 group.available.pop(stream, None)
             if leased:
                 stream.granted += len(leased.executions)
+                self._note_lease(leased)
                 stream.on_leased(leased)
             self._place(stream)
             self._update_availability(stream)
         self.release(undelivered)
+
+    def _note_lease(self, leased: Leased) -> None:
+        if leased.is_exclusive:
+            self.exclusive_s = self._clock.monotonic()
+            return
+        self.unhurried_tokens[leased.token] = None
+        if len(self.unhurried_tokens) > _REMEMBERED_TOKENS:
+            self.unhurried_tokens.popitem(last=False)
 
     def release(self, undelivered: Sequence[Leased]) -> None:
         """Releases leases that reached no worker. If the command is lost, the workers' heartbeats end them later."""

@@ -13,6 +13,7 @@ _ROUND_WEIGHT = 0.2
 # Single creates need the event loop too. Without a backlog, this many a second double the interval, up to the longest.
 _DOUBLING_CREATES_PER_S = 300
 LONGEST_FOR_CREATES_S = 0.4
+_EXCLUSIVE_FOR_S = 10.0
 # This many streams are served without any pacing.
 FEW_STREAMS = 8
 # Workers without exchanges know no interval, and send several messages for each execution. They are paced by their
@@ -70,13 +71,14 @@ class Load:
         self._creates_per_s = self._creates_per_s * math.exp(self._counted_s - now_s) + count
         self._counted_s = now_s
 
-    def set_interval(self, now_s: float, *, has_backlog: bool) -> None:
+    def set_interval(self, now_s: float, *, has_backlog: bool, exclusive_s: float = -math.inf) -> None:
+        """`exclusive_s` is the time of the latest lease whose outcome creates should not delay."""
         while self._busy_s and next(iter(self._busy_s.values())) < now_s - BUSY_FOR_S - self.interval_ms / 1000:
             self._busy_s.popitem(last=False)
         stretch = 1 + self._mean_delay_s / _DOUBLING_S
         interval_s = (len(self._busy_s) - FEW_STREAMS) * INTERVAL_PER_STREAM_S * stretch
         self.note_creates(0, now_s)
-        if not has_backlog:
+        if not has_backlog and now_s > exclusive_s + _EXCLUSIVE_FOR_S:
             shared_s = interval_s * (1 + self._creates_per_s / _DOUBLING_CREATES_PER_S)
             interval_s = max(interval_s, min(shared_s, LONGEST_FOR_CREATES_S))
         # An interval of 0 invites workers to spread their credit over all nodes, which suits only lone jobs.

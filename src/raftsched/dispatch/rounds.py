@@ -132,9 +132,13 @@ class Rounds:
             return min(gap_s, self._session_ttl_ms / 1000 * HEARTBEAT_GAP_FRACTION, LONGEST_WAIT_S)
         if operation not in ("ack", "started") or not self.load.interval_ms or self._has_ready():
             return 0.0
+        blocks = command.ack.blocks[:]
+        if not all(block.token in self.planner.unhurried_tokens for block in blocks):
+            # Until its success is stored, the execution counts as running. A send with its job key could be skipped.
+            return 0.0
         run_ms = [
             ended_ms - started_ms
-            for block in command.ack.blocks[:]
+            for block in blocks
             for started_ms, ended_ms in zip(unpack_ids(block.started_ms), unpack_ids(block.ended_ms), strict=False)
         ]
         longest_ms = max(min(run_ms, default=math.inf), self.load.interval_ms)
@@ -226,6 +230,6 @@ class Rounds:
         for finish in own.finished:
             finish()
         now_s = self._clock.monotonic()
-        self.load.set_interval(now_s, has_backlog=self.planner.has_backlog())
+        self.load.set_interval(now_s, has_backlog=self.planner.has_backlog(), exclusive_s=self.planner.exclusive_s)
         if own.is_measured:
             self.load.round_ended(now_s - own.awaited_since_s, now_s - own.paced_since_s, now_s)

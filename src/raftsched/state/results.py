@@ -209,6 +209,8 @@ class Leased:
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
+    # Whether an execution of the command may have a job key or an overlap rule, and so may exclude other runs.
+    is_exclusive: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,12 +13,13 @@ from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
 from raftsched.dispatch.worker_messages import release_command, renew_command, started_command
-from raftsched.internal.v1.command_pb2 import Command
+from raftsched.internal.v1.command_pb2 import Command, CreateJobs
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
 from raftsched.store.id_columns import pack_ids
-from raftsched.v1 import limit_pb2, worker_pb2
+from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_command
 
 
@@ -279,8 +280,12 @@ def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup) 
     assert sum(len(leased.executions) for leased in setup.granted) == 99
 
 
-def success_after(setup: Setup, run_ms: int) -> Command:
-    leased = setup.node.run(setup.node.open_session())
+def success_after(setup: Setup, run_ms: int, create: CreateJobs | None = None) -> Command:
+    setup.node.do(create or create_command(overlap=job_pb2.OVERLAP_POLICY_ALLOW))
+    setup.node.fire()
+    setup.connect(1, 1)
+    setup.run()
+    (leased,) = setup.granted
     ack = ack_command(leased.token, leased.executions)
     ack.blocks[0].started_ms, ack.blocks[0].ended_ms = pack_ids([1_000]), pack_ids([1_000 + run_ms])
     return Command(ack=ack)
@@ -302,6 +307,17 @@ def test_a_success_waits_for_a_part_of_its_run_time_on_a_busy_node_without_a_bac
     if deferral_s:
         assert (setup.rounds.step(), setup.submitted.commands) == (pytest.approx(deferral_s), [])
         setup.clock.now_s += deferral_s
+    setup.rounds.step()
+    assert setup.apply_one() == "ack"
+
+
+@pytest.mark.parametrize(
+    "create", [send_command(["k"]), *(create_command(every_ms=5_000, overlap=policy) for policy in (1, 3, 4))]
+)
+def test_a_success_is_not_deferred_if_it_could_cause_a_skip_or_a_replacement(setup: Setup, create: CreateJobs) -> None:
+    ack = success_after(setup, 60_000, create)
+    setup.rounds.load.interval_ms = 5
+    setup.add(ack)
     setup.rounds.step()
     assert setup.apply_one() == "ack"
 

@@ -34,6 +34,8 @@ def grant(
     payloads = _payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
+    traits = context.catalog.columns(taken["profile"]).counts
+    is_exclusive = any(one.has_key or one.skips_overlap or not one.fires_in_batches for one in traits)
     return [
         Leased(
             session=session,
@@ -49,6 +51,7 @@ def grant(
             tenants=tenants[part],
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
+            is_exclusive=is_exclusive,
         )
         for session, token, part in blocks
     ]
