@@ -134,7 +134,7 @@ async def switch_on_under_load(nodes: list[str], tokens: dict[str, str]) -> None
             await bank.create("work")
             await wait_for_length(ran, len(created))
             noted = (await run_json_command(nodes, "auth observe"))["refusals"]
-            assert [(one["caller"]["name"], one["call"]) for one in noted] == [("old-script", "SendJobs")]
+            assert [(one["caller"]["name"], one["call"]) for one in noted] == [("old-script", "CreateJob")]
             gaps = (await run_json_command(nodes, "auth enforce"))["gaps"]
             assert "PEER_PORT" in [gap["kind"] for gap in gaps]
             await wait_for_length(ran, len(created) + 10)

@@ -405,7 +405,9 @@ class Guard:
         """Adds the call to the RefusalLog, unless `message` is empty or the call is there already."""
         if message and not call.recorded:
             call.recorded = message if call.mode == ACCESS_MODE_OBSERVE else ""
-            self.refusals.note(call.caller, required_roles.call_name(call.method), message, self.now_ms())
+            # As in the metrics, each send on a stream counts as a CreateJob.
+            name = "CreateJob" if call.method == required_roles.SEND_JOBS else required_roles.call_name(call.method)
+            self.refusals.note(call.caller, name, message, self.now_ms())
 
     def current_refusals(self) -> list[Refusal]:
         """Returns the records, newest first. A recorded stream that is still open has the present time.
