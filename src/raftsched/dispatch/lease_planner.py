@@ -22,6 +22,7 @@ from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Leased, LeasedMany, Result
 from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
+from raftsched.store.jobs import profile_rows
 
 # The most executions, commands and streams of a group that one round leases for. They bound the round's duration.
 LEASE_LIMIT = MAX_EXECUTIONS
@@ -223,9 +224,9 @@ class LeasePlanner:
             for one in creates.requests[:]
             if not (one.schedule or (job := one.job).upstreams or job.due_ms > now_ms)
         ]
-        profiles = [command_pb2.Profile.FromString(one.profile) for one in due]
-        kinds = Counter([(one.queue, one.handler, one.namespace) for one in profiles])
-        for (queue, handler, namespace), count in kinds.items():
+        for settings, count in Counter([profile_rows.split(one.profile)[0] for one in due]).items():
+            profile = command_pb2.Profile.FromString(settings)
+            queue, handler, namespace = profile.queue, profile.handler, profile.namespace
             if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH or not self._machine.served_queues():
                 continue
             self._to_fire += count

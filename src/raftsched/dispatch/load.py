@@ -54,7 +54,7 @@ class Load:
         # The moving average of the delay, without the lease waits of workers that use no exchanges.
         self._mean_delay_s = 0.0
         # The moving average of creates a second, over about one second, and its time.
-        self._creates_per_s, self._counted_s = 0.0, -math.inf
+        self.creates_per_s, self._counted_s = 0.0, -math.inf
         # When each busy stream was last active, by its id, oldest first.
         self._busy_s: OrderedDict[int, float] = OrderedDict()
         # (end, delay) of those recent rounds whose delay no later round has reached. So the first has the longest.
@@ -68,7 +68,7 @@ class Load:
         self._busy_s.move_to_end(stream_id)
 
     def note_creates(self, count: int, now_s: float) -> None:
-        self._creates_per_s = self._creates_per_s * math.exp(self._counted_s - now_s) + count
+        self.creates_per_s = self.creates_per_s * math.exp(self._counted_s - now_s) + count
         self._counted_s = now_s
 
     def set_interval(self, now_s: float, *, has_backlog: bool, exclusive_s: float = -math.inf) -> None:
@@ -79,7 +79,7 @@ class Load:
         interval_s = (len(self._busy_s) - FEW_STREAMS) * INTERVAL_PER_STREAM_S * stretch
         self.note_creates(0, now_s)
         if not has_backlog and now_s > exclusive_s + _EXCLUSIVE_FOR_S:
-            shared_s = interval_s * (1 + self._creates_per_s / _DOUBLING_CREATES_PER_S)
+            shared_s = interval_s * (1 + self.creates_per_s / _DOUBLING_CREATES_PER_S)
             interval_s = max(interval_s, min(shared_s, LONGEST_FOR_CREATES_S))
         # An interval of 0 invites workers to spread their credit over all nodes, which suits only lone jobs.
         self.interval_ms = max(int(min(interval_s, LONGEST_INTERVAL_S) * 1000), int(has_backlog))

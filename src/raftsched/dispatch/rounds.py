@@ -33,7 +33,7 @@ TIMEOUT_S = 5.0 - LONGEST_WAIT_S
 # would use up all the time that is left.
 GAP_FRACTION = 0.35
 LONGEST_GAP_S = 0.05
-# The longest gap after a round with creates. Unlike a worker, a sender does nothing while it waits.
+# The longest gap while creates arrive. Unlike a worker, a sender does nothing while it waits.
 LONGEST_SEND_GAP_S = 0.02
 # A gap gains nothing if few reports arrive in it. So it is at most this long for each report of the previous round.
 GAP_PER_REPORT_S = 0.002
@@ -198,7 +198,7 @@ class Rounds:
         waiting = {one: self._waiting.pop(one) for one in [*self._waiting] if takes_reports or one == "create_many"}
         if takes_reports:
             self._reports_due_s = math.inf
-        longest_s = LONGEST_SEND_GAP_S if "create_many" in waiting else LONGEST_GAP_S
+        longest_s = LONGEST_SEND_GAP_S if self.load.creates_per_s >= 1 else LONGEST_GAP_S
         self._longest_gap_s = min(sum(map(len, waiting.values())) * GAP_PER_REPORT_S, longest_s)
         if "renew" in waiting and (late_ms := grace_ms(self.delay_ms(), self._session_ttl_ms)):
             # A heartbeat that has waited for long does not list the leases that were granted meanwhile.
