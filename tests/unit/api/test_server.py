@@ -12,6 +12,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from raftsched.api import server as server_module
+from raftsched.api.accepting import ACCEPTED_AT_ONCE
 from raftsched.api.server import ApiServer, Service
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2, worker_pb2, worker_pb2_grpc
 from tests.unit.api.support import Api, LocalCore, running_api
@@ -198,4 +199,4 @@ async def test_the_server_keeps_no_task_for_each_method(tmp_path: Path) -> None:
     before = asyncio.all_tasks()
     async with running_api(tmp_path) as api:
         await api.jobs.ListJobs(job_pb2.ListJobsRequest())
-        assert len(asyncio.all_tasks() - before) < 10
+        assert len(asyncio.all_tasks() - before) - ACCEPTED_AT_ONCE < 10

@@ -14,6 +14,7 @@ from raftsched.client.errors import from_refusal, from_rpc
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.v1 import job_pb2
 from tests.unit.api.access.support import Teams, bearer
+from tests.unit.api.support import Api
 from tests.waiting import DEADLINE_S
 
 TRACE = f"00-{'1' * 32}-{'2' * 16}-01"
@@ -87,9 +88,9 @@ async def test_an_empty_or_oversized_message_ends_the_stream(teams: Teams, sends
     assert from_rpc(refused.value).field == field
 
 
-async def test_an_idle_stream_ends_cleanly(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_idle_stream_ends_cleanly(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(send_streams, "IDLE_S", 0.001)
-    assert await (await opened(teams)).read() is END_OF_STREAM
+    assert await api.jobs.SendJobs(timeout=DEADLINE_S).read() is END_OF_STREAM
 
 
 async def test_a_draining_node_ends_its_streams_cleanly(teams: Teams) -> None:

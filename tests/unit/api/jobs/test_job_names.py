@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Client, IdempotencyConflict, InvalidField, JobNotFound, JobSpec, JobState, SyncClient
+from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.store import keys
@@ -68,7 +69,8 @@ async def test_every_method_looks_its_name_up(api: Api) -> None:
     for method, kind in REQUESTS.items():
         for field in kind.DESCRIPTOR.fields:
             if field.message_type is job_pb2.JobName.DESCRIPTOR:
-                request = kind(**{field.name: {"name": "nighly"}}, **rest.get(kind.__name__, {}))
+                name = {"name": "nighly"}
+                request = kind(**{field.name: [name] if is_list(field) else name}, **rest.get(kind.__name__, {}))
                 async with refused() as error:
                     await api.channel.unary_unary(method)(request.SerializeToString())
                 assert error.reason in ("JOB_NOT_FOUND", "WORKFLOW_NOT_FOUND"), method

@@ -13,6 +13,7 @@ from raftsched.model import levels
 from raftsched.model.alerts import IMMEDIATE_KINDS, TIMED_KINDS
 from raftsched.model.grants import token_hash
 from raftsched.model.limits import DAY_MS, HOUR_MS
+from raftsched.state.commands.create_many import request_of
 from raftsched.state.results import JobsCreated, Leased, Rejected
 from raftsched.store import id_columns, keys
 from raftsched.store.executions import families
@@ -187,7 +188,10 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     dead_letters = {"executions": id_columns.pack_ids(dead.executions)}
     special: dict[str, Any] = {
         "create_many": command_pb2.CreateMany(
-            requests=[{"create": create_command(names=[name], key=name)} for name in ("many 1", "many 2")]
+            requests=[
+                request_of(command_pb2.Command(create_jobs=create_command(names=[name], key=name)))
+                for name in ("many 1", "many 2")
+            ]
         ),
         "create_jobs": create_command(2, names="ab", key="new", ticks_ms=_TICKS_MS, expression="@daily", tenant="new"),
         "create_each": command_pb2.CreateEach(
