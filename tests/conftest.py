@@ -10,7 +10,7 @@ from hypothesis import settings
 from tests.grpc_forks import disable_fork_support
 from tests.waiting import TIMEOUT_SCALE
 
-pytest_plugins = ["tests.selection", "tests.skips"]
+pytest_plugins = ["tests.parallel", "tests.selection", "tests.skips", "tests.soak", "tests.times"]
 
 # These limits end a test that hangs. They include its fixtures, which may have to download a program first.
 TIME_LIMIT_S = 600 * TIMEOUT_SCALE
@@ -19,11 +19,15 @@ SOAK_TIME_LIMIT_S = 3_600 * TIMEOUT_SCALE
 # Property tests are seeded and have no deadlines. `--hypothesis-profile default` tries new examples.
 settings.load_profile("ci")
 
-disable_fork_support()
-
 # Under nohup, the programs that tests start would inherit an ignored SIGHUP. A handler is not inherited.
 if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda _number, _frame: None)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _grpc_without_fork_support() -> None:
+    """This starts gRPC's threads, so it must not happen before a parallel run has forked."""
+    disable_fork_support()
 
 
 @pytest.hookimpl(wrapper=True)

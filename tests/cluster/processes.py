@@ -49,12 +49,12 @@ def free_ports(count: int) -> list[int]:
 
 @functools.cache
 def _candidate_ports() -> Iterator[int]:
-    """Returns an endless cycle over this xdist process's slice of the ports.
+    """Returns an endless cycle over this test process's slice of the ports.
 
     The cycle avoids returning a port twice in a row, since the first caller may not have bound it yet.
     """
-    processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
+    processes = int(os.environ.get("PYTEST_FORKS", "1"))
+    own = int(os.environ.get("PYTEST_FORK", "0"))
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
     # Every second block of a thousand ports is reserved for the HTTP ports.
     ports_of_process = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]

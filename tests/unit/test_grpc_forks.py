@@ -29,7 +29,7 @@ def test_a_fork_of_a_test_process_has_one_thread() -> None:
     # from an earlier test start threads.
     script = f"""if True:
         import pytest
-        assert pytest.main(["--collect-only", "-p", "no:cacheprovider", {__file__!r}]) == 0
+        assert pytest.main(["--setup-only", "-p", "no:cacheprovider", {__file__!r}]) == 0
         from {__name__} import threads_in_a_fork
         print(threads_in_a_fork())
     """

@@ -67,7 +67,7 @@ raise SystemExit(DiscoverRunner(verbosity=0).run_tests(["__main__"]))
 
 
 def run_pytest(directory: Path) -> str:
-    others = [f"-pno:{name}" for name in ("schemathesis", "anyio", "hypothesispytest", "asyncio", "xdist")]
+    others = [f"-pno:{name}" for name in ("schemathesis", "anyio", "hypothesispytest", "asyncio")]
     return output_of(sys.executable, "-m", "pytest", "-q", "-Werror", "--strict-markers", *others, cwd=directory)
 
 

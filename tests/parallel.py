@@ -1,0 +1,221 @@
+"""A pytest plugin that collects the tests once, and runs them in forks of the collecting process.
+
+There are two pools of forks. One runs the tests that depend on real time, because they use processes, sockets or
+threads. The other runs the CPU-bound tests at a lower priority, so they use the cores while the first pool waits.
+With pytest-xdist, each of these processes would import and collect the whole suite again.
+
+Importing a test module must not start a thread or use gRPC, since neither survives a fork.
+"""
+
+import atexit
+import os
+import sys
+import traceback
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
+from multiprocessing.connection import Connection, Pipe, wait
+from typing import NoReturn
+
+import pytest
+
+# The prefixes of the ids of tests that only compute, and have no deadlines in real time.
+CPU_BOUND = (
+    "tests/reference/",
+    "tests/released/test_golden_logs.py",
+    "tests/sim/",
+    "tests/unit/model/",
+    "tests/unit/raft/test_random_",
+    "tests/unit/state/",
+    "tests/unit/store/",
+    "tests/unit/test_docs.py",
+    "tests/unit/test_docs_site.py",
+    "tests/unit/test_house.py",
+)
+# A process with this niceness gets a quarter of a core that it shares with a normal process.
+NICENESS = 5
+# Any other test takes about as long as this many unit tests.
+UNIT_TESTS_PER_OTHER = 30
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    # The public method refuses short options in lower case.
+    parser.getgroup("general")._addoption(
+        "-n", dest="forks", type=int, default=0, help="processes for tests in real time; 0 runs all tests serially"
+    )
+
+
+class Pool:
+    """Distributes tests so that adjacent ones run in the same fork, where they share a cluster or a browser."""
+
+    def __init__(self, items: list[pytest.Item], niceness: int) -> None:
+        self.niceness = niceness
+        directories: dict[tuple[str, ...], deque[pytest.Item]] = defaultdict(deque)
+        for item in items:
+            directories[tuple(item.nodeid.partition("::")[0].split("/")[:2])].append(item)
+        # Each test that has not been taken is either in a directory that no fork has begun, or in one fork's queue.
+        self._directories = sorted(directories.values(), key=_cost)
+        self._queues: dict[int, deque[pytest.Item]] = defaultdict(deque)
+
+    def take(self, fork: int) -> pytest.Item | None:
+        """Returns the fork's next test. An idle fork begins a directory, or steals half of the costliest queue."""
+        queue = self._queues[fork]
+        if not queue and self._directories:
+            queue += self._directories.pop()
+        elif not queue:
+            costliest = max(self._queues.values(), key=_cost)
+            queue.extendleft([costliest.pop() for _ in range((len(costliest) + 1) // 2)])
+        return queue.popleft() if queue else None
+
+    def release(self, fork: int, items: deque[pytest.Item]) -> None:
+        self._queues[fork].extendleft(reversed(items))
+
+
+def _cost(items: deque[pytest.Item]) -> int:
+    return sum(1 if item.nodeid.startswith("tests/unit/") else UNIT_TESTS_PER_OTHER for item in items)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session: pytest.Session) -> bool | None:
+    options = session.config.option
+    has_errors = session.testsfailed and not options.continue_on_collection_errors
+    if not options.forks or options.collectonly or options.usepdb or has_errors:
+        return None
+    real_time = Pool([item for item in session.items if not item.nodeid.startswith(CPU_BOUND)], 0)
+    cpu_bound = Pool([item for item in session.items if item.nodeid.startswith(CPU_BOUND)], NICENESS)
+    cores = len(os.sched_getaffinity(0))
+    _Parent(session, [real_time] * options.forks + [cpu_bound] * min(options.forks, cores)).run()
+    if session.shouldfail:
+        raise session.Failed(session.shouldfail)
+    if session.shouldstop:
+        raise session.Interrupted(session.shouldstop)
+    return True
+
+
+@dataclass
+class _Fork:
+    number: int
+    pid: int
+    # The running test and the next one. pytest needs the next one to decide which fixtures to keep.
+    unfinished: deque[pytest.Item] = field(default_factory=deque)
+
+
+class _Parent:
+    """Starts the forks, and passes their reports to pytest. `pools` has the pool of each fork.
+
+    A fork sends either a serialized report, or None to request a test. The response to a request is an index into
+    `session.items`, or None at the end.
+    """
+
+    def __init__(self, session: pytest.Session, pools: list[Pool]) -> None:
+        self._session, self._config, self._pools = session, session.config, pools
+        self._indexes = {item: index for index, item in enumerate(session.items)}
+        self._forks: dict[Connection, _Fork] = {}
+
+    def run(self) -> None:
+        # The forks share one base directory. Files interleave, so the progress lines do not name them.
+        self._config._tmp_path_factory.getbasetemp()
+        self._config.pluginmanager.get_plugin("terminalreporter").showfspath = False
+        try:
+            for number in range(len(self._pools)):
+                self._start(number)
+            while self._forks:
+                for connection in wait(self._forks):
+                    try:
+                        self._serve(connection)
+                    except (EOFError, ConnectionError):
+                        self._reap(connection)
+        finally:
+            for connection in self._forks:
+                connection.close()
+            for fork in self._forks.values():
+                os.waitpid(fork.pid, 0)
+
+    def _start(self, number: int) -> None:
+        ours, theirs = Pipe()
+        sys.stdout.flush()
+        if (pid := os.fork()) == 0:
+            for connection in (ours, *self._forks):
+                connection.close()
+            os.environ.update(PYTEST_FORK=str(number), PYTEST_FORKS=str(len(self._pools)))
+            os.nice(self._pools[number].niceness)
+            _Child(self._session, theirs).run()
+        theirs.close()
+        self._forks[ours] = _Fork(number, pid)
+
+    def _serve(self, connection: Connection) -> None:
+        fork = self._forks[connection]
+        if (data := connection.recv()) is not None:
+            self._report(fork, self._config.hook.pytest_report_from_serializable(config=self._config, data=data))
+        elif self._session.shouldfail or self._session.shouldstop:
+            connection.send(None)
+        else:
+            if item := self._pools[fork.number].take(fork.number):
+                fork.unfinished.append(item)
+            connection.send(self._indexes.get(item))
+
+    def _report(self, fork: _Fork, report: pytest.TestReport) -> None:
+        self._config.hook.pytest_runtest_logreport(report=report)
+        if report.when == "teardown":
+            fork.unfinished.popleft()
+            self._config.hook.pytest_runtest_logfinish(nodeid=report.nodeid, location=report.location)
+
+    def _reap(self, connection: Connection) -> None:
+        """Waits for a fork that has ended. If it died in a test, fails that test and replaces the fork."""
+        fork = self._forks.pop(connection)
+        connection.close()
+        code = os.waitstatus_to_exitcode(os.waitpid(fork.pid, 0)[1])
+        message = f"test process {fork.number} ended with exit code {code}"
+        if fork.unfinished:
+            item = fork.unfinished[0]
+            self._report(fork, pytest.TestReport(item.nodeid, item.location, {}, "failed", message, "teardown"))
+            self._pools[fork.number].release(fork.number, fork.unfinished)
+            self._start(fork.number)
+        elif code:
+            self._session.shouldfail = message
+
+
+class _Child:
+    """Runs tests in a fork. It is also the plugin that sends their reports to the parent."""
+
+    def __init__(self, session: pytest.Session, connection: Connection) -> None:
+        self._session, self._config, self._connection = session, session.config, connection
+
+    def run(self) -> NoReturn:
+        """Exits without returning into pytest, because only the parent may finish the session."""
+        code = 1
+        try:
+            atexit._clear()
+            self._separate_output()
+            self._config.pluginmanager.register(self)
+            try:
+                item = self._take()
+                while item:
+                    following = self._take()
+                    self._config.hook.pytest_runtest_protocol(item=item, nextitem=following)
+                    item = following
+            finally:
+                # After Ctrl-C, fixtures still have processes to stop.
+                self._session._setupstate.teardown_exact(None)
+                atexit._run_exitfuncs()
+            code = 0
+        except Exception:  # noqa: BLE001  the exit code fails the run
+            traceback.print_exc()
+        finally:
+            os._exit(code)
+
+    def _separate_output(self) -> None:
+        """Captures output in files of this fork's own, and discards its progress lines."""
+        capture = self._config.pluginmanager.get_plugin("capturemanager")
+        capture.stop_global_capturing()
+        with open(os.devnull, "w") as nothing:
+            os.dup2(nothing.fileno(), sys.stdout.fileno())
+        capture.start_global_capturing()
+        capture.suspend_global_capture()
+
+    def _take(self) -> pytest.Item | None:
+        self._connection.send(None)
+        index = self._connection.recv()
+        return None if index is None else self._session.items[index]
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._connection.send(self._config.hook.pytest_report_to_serializable(config=self._config, report=report))
