@@ -134,6 +134,11 @@ class TaskApp(Origin):
         """Sends many task calls in batches: `app.send_many(welcome.prepare(user) for user in users)`.
 
         All arguments are checked before any job is sent. `request_id` and the errors work as in `Client.create_many`.
+
+        Each batch has up to 3 MiB, and its own timeout. A repeat that divides into other batches raises
+        IdempotencyConflict. A call with a single job counts as a `send`, and never as the repeat of a longer call. An
+        outbox identifies each job by its position instead, so a repeat with more calls adds the extra jobs. Several
+        calls that go once through an outbox and once directly create their jobs twice.
         """
         return send_calls(self, calls, request_id, sender)
 

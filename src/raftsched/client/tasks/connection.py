@@ -102,6 +102,11 @@ class Connected:
 
         The default client starts no thread, works in any forked process, and needs no closing. If it is closed anyway,
         a new one is created.
+
+        Threads share at most 64 connections, and an event loop makes up to 1,000 sends at once; further sends wait. The
+        send timeout grows by a second for each 200 kB. It covers neither the lookup of a host name, which is cached for
+        30 s, nor up to 1 s of handshakes. Call credentials, and an address with a scheme such as `ipv4:`, need a gRPC
+        channel for each send, so SyncClient's rules for forks then apply.
         """
         return self._assigned_client or self._current_route().client
 

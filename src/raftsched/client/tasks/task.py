@@ -57,6 +57,15 @@ class Task(Generic[P, R_co]):
         """Registers a job that calls the function with these arguments, and returns the job's handle.
 
         Raises InvalidField for an argument that does not match its annotation, and the errors of `Client.create`.
+
+        An argument that would not arrive equal is refused too, except for these changes:
+
+        * A value without an annotation, under `Any` or in a bare `dict` arrives as plain JSON. `bytes`, NaN and
+          infinity are refused there.
+        * A `Sequence` arrives as a list, and an instance of a subclass as one of the annotated class.
+        * A `datetime` keeps its UTC offset, but not its time zone.
+        * A Pydantic model is validated again, and all its fields count as set. For a partial update, send its
+          `model_dump(exclude_unset=True)`.
         """
         return send_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender)[0]
 
@@ -91,6 +100,10 @@ class Task(Generic[P, R_co]):
         """Returns a copy of the task with other settings for its jobs: `welcome.using(delay=60).send(user)`.
 
         Raises InvalidField for an invalid setting.
+
+        If the repeat of a request id is not identical, its arguments are compared with the first job's by `==`. It then
+        raises IdempotencyConflict if that job has been updated or removed. Values without a type are compared as JSON,
+        and so are all values in an outbox relay that has not imported the task.
 
         Args:
             request_id: Makes a send safe to repeat: the same id with equal arguments returns the same job, even if the

@@ -1,6 +1,9 @@
 """Gives each attempt its own scopes in Sentry, and sends each dead letter to Sentry with the data of those scopes.
 
 It applies if the application has called `sentry_sdk.init`, and never imports Sentry's SDK.
+
+The data is lost if a handler's process is killed or crashes. The event for a run timeout shows where the handler was,
+unless it ran in a child process.
 """
 
 import linecache
