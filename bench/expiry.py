@@ -3,8 +3,9 @@
     python -m bench.expiry [--kept COUNT ...] [--backlog COUNT]
 
 The leader's real retention loop drives one state machine. The clock is simulated: it advances by the loop's pauses and
-by each command's CPU time. Replication and commits are not included. The program prints one JSON object per case. The
-exit code is 1 if the single execution stays for over a minute, or a backlog goes at less than 10,000 a second.
+by each command's CPU time. Replication and commits are not included. The program prints a header, and one JSON object
+per case. The exit code is 1 if the single execution stays for over a minute, or a backlog goes at less than 10,000 a
+second.
 
 Output fields:
 * seconds: the simulated time from the expiry until all expired executions are gone.
@@ -19,6 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from bench.support.machine import describe_run
 from bench.support.single_machine import Bench, ack
 from raftsched.dispatch.reclaim_loop import ReclaimLoop
 from raftsched.internal.v1 import command_pb2
@@ -107,6 +109,7 @@ def main() -> int:
     options = parser.parse_args()
     cases = [(beside, count) for count in options.kept]
     cases += [(case, options.backlog) for case in (default_age, own_age, keep_last)]
+    print(json.dumps(describe_run()), flush=True)
     is_met = True
     for case, count in cases:
         with tempfile.TemporaryDirectory() as directory:

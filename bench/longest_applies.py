@@ -2,8 +2,8 @@
 
     python -m bench.longest_applies [--case NAME] [--lanes COUNT]
 
-While a node applies a command, all other commands wait. The program takes a few minutes, and prints one
-JSON object per case. The exit code is 1 if any `slice_ms` is above 250.
+While a node applies a command, all other commands wait. The program takes a few minutes, and prints a header, and
+one JSON object per case. The exit code is 1 if any `slice_ms` is above 250.
 
 Output fields:
 * items: the number of jobs, executions or dependency edges in the case.
@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import QUEUE, START_MS
+from bench.support.machine import describe_run
 from bench.support.single_machine import DAY_MS, Bench, ack, fail, profile
 from raftsched.api.jobs.creation import convert_request
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
@@ -656,6 +657,7 @@ def main() -> int:
     # The garbage collector is set up as in a node.
     gc.freeze()
     gc.set_threshold(20_000)
+    print(json.dumps(describe_run()), flush=True)
     longest = 0.0
     for name in arguments.case or cases:
         result = run(cases[name])

@@ -5,7 +5,11 @@ stage.
 
 py-spy samples the processes, including native frames. The kernel supplies each thread's exact CPU time, and the samples
 only apportion it. py-spy needs permission to inspect other processes: run as root, or set kernel.yama.ptrace_scope to
-0.
+0. Sampling can slow a run down several times, so take rates from bench.hot_bucket. A run of five seconds is accurate to
+a few percent.
+
+A sample belongs to the stage of its innermost recognized frame. Threads that run no Python count as gRPC, and the
+worker's figures assume that the workers split the executions evenly.
 
 Each row of a table is a stage, such as fire or lease. Each column is a kind of work:
 * Python: interpreter time, which better code can reduce.

@@ -4,6 +4,8 @@
 
 The exit code is 1 if the CPU time per unit (job, worker or queue) more than doubles in any stage, or if memory grows
 more than tenfold.
+
+The case `payloads` needs 27 GB of disk. MALLOC_TOP_PAD_=67108864 in the environment reduces its page faults.
 """
 
 import argparse

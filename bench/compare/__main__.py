@@ -116,7 +116,7 @@ def main() -> int:
         default=600.0,
         help="give up on a peer this long after the due time (600)",
     )
-    parser.add_argument("--out", type=Path, help="directory for the JSON and table (bench/results for 'all')")
+    parser.add_argument("--out", type=Path, help="directory for the JSON (bench/results for 'all')")
     arguments = parser.parse_args()
     # Turn SIGTERM into SystemExit, so that the cleanup code stops all child processes.
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))
@@ -136,7 +136,6 @@ def main() -> int:
         if system["each"]:
             system.update(summarize(system["each"]))
     with_ratios(systems, OWN)
-    table = markdown(systems)
     out = arguments.out or (RESULTS if "all" in arguments.system else None)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
@@ -144,8 +143,7 @@ def main() -> int:
         stem = f"compare_midnight_{arguments.jobs}" if arguments.midnight else f"compare_{arguments.jobs}"
         stem += "" if arguments.nodes == 3 else f"_nodes_{arguments.nodes}"
         (out / f"{stem}.json").write_text(json.dumps(document, indent=2) + "\n")
-        (out / f"{stem}.md").write_text(table)
-    print(table)
+    print(markdown(systems))
     return 1 if any("errors" in system for system in systems.values()) else 0
 
 

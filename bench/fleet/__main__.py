@@ -27,6 +27,7 @@ Output fields:
 * cores, cpu_us_per_execution: the CPU use of each node, and of all workers together with the senders in their
   process.
 * thread_cores: each node's cores, divided into its event loop, its core thread, gRPC's own threads and the others.
+  Much of grpcio's work runs on the event loop, and counts there.
 * written_bytes_per_execution: what each node wrote to storage.
 * offered_per_s, sent_per_s: the sends that began, and that were accepted.
 * failed, send_ms, start_ms: of the sends that began, the number that failed, the time until they were accepted, and the

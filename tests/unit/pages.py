@@ -21,8 +21,7 @@ PATHS = [
     *ROOT.iterdir(),
     *(path for directory in _DIRECTORIES for path in (ROOT / directory).rglob("*") if is_ours(path)),
 ]
-# Benchmarks generate the pages in bench/results.
-PAGES = sorted(path for path in PATHS if path.suffix == ".md" and path.parent != ROOT / "bench" / "results")
+PAGES = sorted(path for path in PATHS if path.suffix == ".md")
 
 
 def relative(path: Path) -> str:
