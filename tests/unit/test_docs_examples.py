@@ -31,7 +31,7 @@ README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
 # The examples of these pages consist of several files, and their subjects' tests run them.
 PROJECTS = {ROOT / "docs" / f"{name}.md" for name in ("django", "outbox", "fastapi", "testing-applications")}
-WITH_OWN_TESTS = {README, QUICK_START, *PROJECTS}
+WITH_OWN_TESTS = {README, ROOT / "docs" / "README.md", QUICK_START, *PROJECTS}
 # Each command of a console block, with the lines that follow it.
 TRANSCRIPTS = [
     found
