@@ -1,6 +1,7 @@
 """Records the fixtures of a release from its commit: `python -m tests.released.record COMMIT`."""
 
 import argparse
+import json
 import lzma
 import os
 import shutil
@@ -10,8 +11,10 @@ import tomllib
 from contextlib import closing
 from pathlib import Path
 
+from tests.cluster.harness import Cluster, Machine
 from tests.released.mixed import MixedCluster
 from tests.released.releases import HERE, ROOT, install, output_of, pip_of
+from tests.released.tails import kill_under_load, unmet_requirements
 from tests.waiting import until
 from tests.webhook_receiver import receiving
 
@@ -35,6 +38,7 @@ GOLDEN_TESTS = (
     "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_without_faults",
     "tests/sim/test_trees.py::test_parents_spawn_and_wait_while_nodes_and_workers_crash",
 )
+_TAIL_ATTEMPTS = 20
 
 
 def record(commit: str, into: Path, scratch: Path) -> Path:
@@ -55,6 +59,7 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
     with tarfile.open(made / "proto.tar.xz", "w:xz") as archive:
         archive.add((source / "proto").resolve(), "proto", filter=_without_owner)
     _record_data(python, made, scratch)
+    _record_tails(python, made, scratch)
     _record_golden_logs(python, made, source)
     return Path(shutil.copytree(made, directory))
 
@@ -65,16 +70,39 @@ def _record_data(python: str, made: Path, scratch: Path) -> None:
         for number in cluster.nodes:
             cluster.configure(number, f'[alerts]\nallow_webhooks = ["{receiver.origin}"]\n')
         cluster.start_all(python)
-        until(lambda: all(one.level == one.highest_level for one in cluster.statuses().values()), "the level has risen")
+        _wait_highest_level(cluster)
         arguments = (f"{receiver.origin}/hooks", receiver.secret, *cluster.addresses.values())
         # Python reads the script from stdin, so that the stored tracebacks contain no path of this machine.
         facts = output_of(python, "-", *arguments, given=(HERE / "stored.py").read_text())
         cluster.operate("backup", scratch / "cluster.backup")
     _pack(made / "facts.json.xz", facts.encode())
     _pack(made / "cluster.backup.xz", (scratch / "cluster.backup").read_bytes())
-    with tarfile.open(made / "data.tar.xz", "w:xz") as archive:
+    _pack_data_dirs(cluster, made, "data")
+
+
+def _record_tails(python: str, made: Path, scratch: Path) -> None:
+    """Kills a cluster under load. Timing decides what its tails contain, so this may take several attempts."""
+    machines = dict.fromkeys((1, 2, 3), Machine(python=python))
+    for attempt in range(_TAIL_ATTEMPTS):
+        with closing(Cluster(scratch / f"tails-{attempt}", machines=machines)) as cluster:
+            _wait_highest_level(cluster.start())
+            confirmed = kill_under_load(cluster)
+        # The inspection changes the directories, so they are packed first.
+        _pack_data_dirs(cluster, made, "tails")
+        _pack(made / "confirmed.json.xz", json.dumps(vars(confirmed)).encode())
+        if not (unmet := unmet_requirements(cluster.directory, confirmed)):
+            return
+    raise SystemExit(f"no suitable log tails in {_TAIL_ATTEMPTS} attempts; the last one failed to meet {unmet}")
+
+
+def _wait_highest_level(cluster: Cluster) -> None:
+    until(lambda: all(one.level == one.highest_level for one in cluster.statuses().values()), "the level has risen")
+
+
+def _pack_data_dirs(cluster: Cluster, made: Path, name: str) -> None:
+    with tarfile.open(made / f"{name}.tar.xz", "w:xz") as archive:
         for number in cluster.nodes:
-            archive.add(cluster.data_dir(number), f"data/node-{number}", filter=_without_owner)
+            archive.add(cluster.data_dir(number), f"{name}/node-{number}", filter=_without_owner)
 
 
 def _record_golden_logs(python: str, made: Path, source: Path) -> None:
