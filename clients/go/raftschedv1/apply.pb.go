@@ -1015,6 +1015,231 @@ func (x *ApplyResponse) GetIndex() uint64 {
 	return 0
 }
 
+// The tasks of one version of an application's code.
+type TaskSet struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty, or up to 57 characters of [a-z0-9._-].
+	Application string `protobuf:"bytes,1,opt,name=application,proto3" json:"application,omitempty"`
+	// True if a framework has derived the application's name, so that unrelated applications may have it too.
+	ApplicationIsDerived bool `protobuf:"varint,2,opt,name=application_is_derived,json=applicationIsDerived,proto3" json:"application_is_derived,omitempty"`
+	// The names of all tasks, with or without a schedule.
+	Names []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
+	// The application's packages. The package "shop" contains the tasks whose names begin with "shop.".
+	Packages []string `protobuf:"bytes,4,rep,name=packages,proto3" json:"packages,omitempty"`
+	// The schedules: up to 10,000 named jobs with a cron or an interval.
+	Jobs          []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskSet) Reset() {
+	*x = TaskSet{}
+	mi := &file_raftsched_v1_apply_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskSet) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskSet) ProtoMessage() {}
+
+func (x *TaskSet) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_apply_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskSet.ProtoReflect.Descriptor instead.
+func (*TaskSet) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *TaskSet) GetApplication() string {
+	if x != nil {
+		return x.Application
+	}
+	return ""
+}
+
+func (x *TaskSet) GetApplicationIsDerived() bool {
+	if x != nil {
+		return x.ApplicationIsDerived
+	}
+	return false
+}
+
+func (x *TaskSet) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *TaskSet) GetPackages() []string {
+	if x != nil {
+		return x.Packages
+	}
+	return nil
+}
+
+func (x *TaskSet) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+type SyncSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The worker's session. A deployment script gives 0, and its changes are made without waiting for other workers.
+	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
+	// Needed in the first call, and after a response with `wants_tasks`. A call without it changes nothing.
+	Tasks *TaskSet `protobuf:"bytes,3,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	// True in a process's first call, which also undoes updates by hand, and creates finite schedules that have no job.
+	IsStarting    bool `protobuf:"varint,4,opt,name=is_starting,json=isStarting,proto3" json:"is_starting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncSchedulesRequest) Reset() {
+	*x = SyncSchedulesRequest{}
+	mi := &file_raftsched_v1_apply_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncSchedulesRequest) ProtoMessage() {}
+
+func (x *SyncSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_apply_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*SyncSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SyncSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SyncSchedulesRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *SyncSchedulesRequest) GetTasks() *TaskSet {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *SyncSchedulesRequest) GetIsStarting() bool {
+	if x != nil {
+		return x.IsStarting
+	}
+	return false
+}
+
+type SyncSchedulesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The effects on the schedules that this call has applied or removed.
+	Results []*Ensured `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// Asks the caller to repeat the call with `tasks`.
+	WantsTasks bool `protobuf:"varint,2,opt,name=wants_tasks,json=wantsTasks,proto3" json:"wants_tasks,omitempty"`
+	// The names of schedules that no worker has any more, but that stay because they may be another application's.
+	Orphans       []string `protobuf:"bytes,3,rep,name=orphans,proto3" json:"orphans,omitempty"`
+	Index         uint64   `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncSchedulesResponse) Reset() {
+	*x = SyncSchedulesResponse{}
+	mi := &file_raftsched_v1_apply_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncSchedulesResponse) ProtoMessage() {}
+
+func (x *SyncSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_apply_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*SyncSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *SyncSchedulesResponse) GetResults() []*Ensured {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *SyncSchedulesResponse) GetWantsTasks() bool {
+	if x != nil {
+		return x.WantsTasks
+	}
+	return false
+}
+
+func (x *SyncSchedulesResponse) GetOrphans() []string {
+	if x != nil {
+		return x.Orphans
+	}
+	return nil
+}
+
+func (x *SyncSchedulesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_raftsched_v1_apply_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_apply_proto_rawDesc = "" +
@@ -1089,7 +1314,25 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\v_request_id\"V\n" +
 	"\rApplyResponse\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.raftsched.v1.EnsuredR\aresults\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index*\x95\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xba\x01\n" +
+	"\aTaskSet\x12 \n" +
+	"\vapplication\x18\x01 \x01(\tR\vapplication\x124\n" +
+	"\x16application_is_derived\x18\x02 \x01(\bR\x14applicationIsDerived\x12\x14\n" +
+	"\x05names\x18\x03 \x03(\tR\x05names\x12\x1a\n" +
+	"\bpackages\x18\x04 \x03(\tR\bpackages\x12%\n" +
+	"\x04jobs\x18\x05 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\"\x9c\x01\n" +
+	"\x14SyncSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\x12+\n" +
+	"\x05tasks\x18\x03 \x01(\v2\x15.raftsched.v1.TaskSetR\x05tasks\x12\x1f\n" +
+	"\vis_starting\x18\x04 \x01(\bR\n" +
+	"isStarting\"\x99\x01\n" +
+	"\x15SyncSchedulesResponse\x12/\n" +
+	"\aresults\x18\x01 \x03(\v2\x15.raftsched.v1.EnsuredR\aresults\x12\x1f\n" +
+	"\vwants_tasks\x18\x02 \x01(\bR\n" +
+	"wantsTasks\x12\x18\n" +
+	"\aorphans\x18\x03 \x03(\tR\aorphans\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index*\x95\x01\n" +
 	"\fResourceKind\x12\x1d\n" +
 	"\x19RESOURCE_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11RESOURCE_KIND_JOB\x10\x01\x12\x1a\n" +
@@ -1105,13 +1348,14 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\x16ENSURE_OUTCOME_REVIVED\x10\x05\x12\x1e\n" +
 	"\x1aENSURE_OUTCOME_ALREADY_RAN\x10\x06\x12\x19\n" +
 	"\x15ENSURE_OUTCOME_PRUNED\x10\a\x12\x19\n" +
-	"\x15ENSURE_OUTCOME_IN_USE\x10\b2\xac\x03\n" +
+	"\x15ENSURE_OUTCOME_IN_USE\x10\b2\x86\x04\n" +
 	"\fApplyService\x12L\n" +
 	"\tEnsureJob\x12\x1e.raftsched.v1.EnsureJobRequest\x1a\x1f.raftsched.v1.EnsureJobResponse\x12[\n" +
 	"\x0eEnsureWorkflow\x12#.raftsched.v1.EnsureWorkflowRequest\x1a$.raftsched.v1.EnsureWorkflowResponse\x12[\n" +
 	"\x0eEnsureCalendar\x12#.raftsched.v1.EnsureCalendarRequest\x1a$.raftsched.v1.EnsureCalendarResponse\x12R\n" +
 	"\vEnsureLimit\x12 .raftsched.v1.EnsureLimitRequest\x1a!.raftsched.v1.EnsureLimitResponse\x12@\n" +
-	"\x05Apply\x12\x1a.raftsched.v1.ApplyRequest\x1a\x1b.raftsched.v1.ApplyResponseB\x86\x01\n" +
+	"\x05Apply\x12\x1a.raftsched.v1.ApplyRequest\x1a\x1b.raftsched.v1.ApplyResponse\x12X\n" +
+	"\rSyncSchedules\x12\".raftsched.v1.SyncSchedulesRequest\x1a#.raftsched.v1.SyncSchedulesResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"ApplyProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -1128,7 +1372,7 @@ func file_raftsched_v1_apply_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_apply_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_raftsched_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_raftsched_v1_apply_proto_goTypes = []any{
 	(ResourceKind)(0),              // 0: raftsched.v1.ResourceKind
 	(EnsureOutcome)(0),             // 1: raftsched.v1.EnsureOutcome
@@ -1145,45 +1389,53 @@ var file_raftsched_v1_apply_proto_goTypes = []any{
 	(*EnsureLimitResponse)(nil),    // 12: raftsched.v1.EnsureLimitResponse
 	(*ApplyRequest)(nil),           // 13: raftsched.v1.ApplyRequest
 	(*ApplyResponse)(nil),          // 14: raftsched.v1.ApplyResponse
-	(*Job)(nil),                    // 15: raftsched.v1.Job
-	(*WorkflowNode)(nil),           // 16: raftsched.v1.WorkflowNode
-	(*Calendar)(nil),               // 17: raftsched.v1.Calendar
-	(*Limit)(nil),                  // 18: raftsched.v1.Limit
+	(*TaskSet)(nil),                // 15: raftsched.v1.TaskSet
+	(*SyncSchedulesRequest)(nil),   // 16: raftsched.v1.SyncSchedulesRequest
+	(*SyncSchedulesResponse)(nil),  // 17: raftsched.v1.SyncSchedulesResponse
+	(*Job)(nil),                    // 18: raftsched.v1.Job
+	(*WorkflowNode)(nil),           // 19: raftsched.v1.WorkflowNode
+	(*Calendar)(nil),               // 20: raftsched.v1.Calendar
+	(*Limit)(nil),                  // 21: raftsched.v1.Limit
 }
 var file_raftsched_v1_apply_proto_depIdxs = []int32{
 	0,  // 0: raftsched.v1.Ensured.kind:type_name -> raftsched.v1.ResourceKind
 	1,  // 1: raftsched.v1.Ensured.outcome:type_name -> raftsched.v1.EnsureOutcome
 	3,  // 2: raftsched.v1.Ensured.differences:type_name -> raftsched.v1.FieldDifference
-	15, // 3: raftsched.v1.EnsureJobRequest.job:type_name -> raftsched.v1.Job
+	18, // 3: raftsched.v1.EnsureJobRequest.job:type_name -> raftsched.v1.Job
 	2,  // 4: raftsched.v1.EnsureJobResponse.result:type_name -> raftsched.v1.Ensured
-	15, // 5: raftsched.v1.EnsureJobResponse.job:type_name -> raftsched.v1.Job
-	16, // 6: raftsched.v1.WorkflowDefinition.nodes:type_name -> raftsched.v1.WorkflowNode
+	18, // 5: raftsched.v1.EnsureJobResponse.job:type_name -> raftsched.v1.Job
+	19, // 6: raftsched.v1.WorkflowDefinition.nodes:type_name -> raftsched.v1.WorkflowNode
 	6,  // 7: raftsched.v1.EnsureWorkflowRequest.workflow:type_name -> raftsched.v1.WorkflowDefinition
 	2,  // 8: raftsched.v1.EnsureWorkflowResponse.result:type_name -> raftsched.v1.Ensured
-	17, // 9: raftsched.v1.EnsureCalendarRequest.calendar:type_name -> raftsched.v1.Calendar
+	20, // 9: raftsched.v1.EnsureCalendarRequest.calendar:type_name -> raftsched.v1.Calendar
 	2,  // 10: raftsched.v1.EnsureCalendarResponse.result:type_name -> raftsched.v1.Ensured
-	18, // 11: raftsched.v1.EnsureLimitRequest.limit:type_name -> raftsched.v1.Limit
+	21, // 11: raftsched.v1.EnsureLimitRequest.limit:type_name -> raftsched.v1.Limit
 	2,  // 12: raftsched.v1.EnsureLimitResponse.result:type_name -> raftsched.v1.Ensured
-	15, // 13: raftsched.v1.ApplyRequest.jobs:type_name -> raftsched.v1.Job
+	18, // 13: raftsched.v1.ApplyRequest.jobs:type_name -> raftsched.v1.Job
 	6,  // 14: raftsched.v1.ApplyRequest.workflows:type_name -> raftsched.v1.WorkflowDefinition
-	17, // 15: raftsched.v1.ApplyRequest.calendars:type_name -> raftsched.v1.Calendar
-	18, // 16: raftsched.v1.ApplyRequest.limits:type_name -> raftsched.v1.Limit
+	20, // 15: raftsched.v1.ApplyRequest.calendars:type_name -> raftsched.v1.Calendar
+	21, // 16: raftsched.v1.ApplyRequest.limits:type_name -> raftsched.v1.Limit
 	2,  // 17: raftsched.v1.ApplyResponse.results:type_name -> raftsched.v1.Ensured
-	4,  // 18: raftsched.v1.ApplyService.EnsureJob:input_type -> raftsched.v1.EnsureJobRequest
-	7,  // 19: raftsched.v1.ApplyService.EnsureWorkflow:input_type -> raftsched.v1.EnsureWorkflowRequest
-	9,  // 20: raftsched.v1.ApplyService.EnsureCalendar:input_type -> raftsched.v1.EnsureCalendarRequest
-	11, // 21: raftsched.v1.ApplyService.EnsureLimit:input_type -> raftsched.v1.EnsureLimitRequest
-	13, // 22: raftsched.v1.ApplyService.Apply:input_type -> raftsched.v1.ApplyRequest
-	5,  // 23: raftsched.v1.ApplyService.EnsureJob:output_type -> raftsched.v1.EnsureJobResponse
-	8,  // 24: raftsched.v1.ApplyService.EnsureWorkflow:output_type -> raftsched.v1.EnsureWorkflowResponse
-	10, // 25: raftsched.v1.ApplyService.EnsureCalendar:output_type -> raftsched.v1.EnsureCalendarResponse
-	12, // 26: raftsched.v1.ApplyService.EnsureLimit:output_type -> raftsched.v1.EnsureLimitResponse
-	14, // 27: raftsched.v1.ApplyService.Apply:output_type -> raftsched.v1.ApplyResponse
-	23, // [23:28] is the sub-list for method output_type
-	18, // [18:23] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	18, // 18: raftsched.v1.TaskSet.jobs:type_name -> raftsched.v1.Job
+	15, // 19: raftsched.v1.SyncSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSet
+	2,  // 20: raftsched.v1.SyncSchedulesResponse.results:type_name -> raftsched.v1.Ensured
+	4,  // 21: raftsched.v1.ApplyService.EnsureJob:input_type -> raftsched.v1.EnsureJobRequest
+	7,  // 22: raftsched.v1.ApplyService.EnsureWorkflow:input_type -> raftsched.v1.EnsureWorkflowRequest
+	9,  // 23: raftsched.v1.ApplyService.EnsureCalendar:input_type -> raftsched.v1.EnsureCalendarRequest
+	11, // 24: raftsched.v1.ApplyService.EnsureLimit:input_type -> raftsched.v1.EnsureLimitRequest
+	13, // 25: raftsched.v1.ApplyService.Apply:input_type -> raftsched.v1.ApplyRequest
+	16, // 26: raftsched.v1.ApplyService.SyncSchedules:input_type -> raftsched.v1.SyncSchedulesRequest
+	5,  // 27: raftsched.v1.ApplyService.EnsureJob:output_type -> raftsched.v1.EnsureJobResponse
+	8,  // 28: raftsched.v1.ApplyService.EnsureWorkflow:output_type -> raftsched.v1.EnsureWorkflowResponse
+	10, // 29: raftsched.v1.ApplyService.EnsureCalendar:output_type -> raftsched.v1.EnsureCalendarResponse
+	12, // 30: raftsched.v1.ApplyService.EnsureLimit:output_type -> raftsched.v1.EnsureLimitResponse
+	14, // 31: raftsched.v1.ApplyService.Apply:output_type -> raftsched.v1.ApplyResponse
+	17, // 32: raftsched.v1.ApplyService.SyncSchedules:output_type -> raftsched.v1.SyncSchedulesResponse
+	27, // [27:33] is the sub-list for method output_type
+	21, // [21:27] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_apply_proto_init() }
@@ -1206,7 +1458,7 @@ func file_raftsched_v1_apply_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_apply_proto_rawDesc), len(file_raftsched_v1_apply_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	ApplyService_EnsureCalendar_FullMethodName = "/raftsched.v1.ApplyService/EnsureCalendar"
 	ApplyService_EnsureLimit_FullMethodName    = "/raftsched.v1.ApplyService/EnsureLimit"
 	ApplyService_Apply_FullMethodName          = "/raftsched.v1.ApplyService/Apply"
+	ApplyService_SyncSchedules_FullMethodName  = "/raftsched.v1.ApplyService/SyncSchedules"
 )
 
 // ApplyServiceClient is the client API for ApplyService service.
@@ -50,6 +51,9 @@ type ApplyServiceClient interface {
 	// Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
 	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
+	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+	SyncSchedules(ctx context.Context, in *SyncSchedulesRequest, opts ...grpc.CallOption) (*SyncSchedulesResponse, error)
 }
 
 type applyServiceClient struct {
@@ -110,6 +114,16 @@ func (c *applyServiceClient) Apply(ctx context.Context, in *ApplyRequest, opts .
 	return out, nil
 }
 
+func (c *applyServiceClient) SyncSchedules(ctx context.Context, in *SyncSchedulesRequest, opts ...grpc.CallOption) (*SyncSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SyncSchedulesResponse)
+	err := c.cc.Invoke(ctx, ApplyService_SyncSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ApplyServiceServer is the server API for ApplyService service.
 // All implementations must embed UnimplementedApplyServiceServer
 // for forward compatibility.
@@ -134,6 +148,9 @@ type ApplyServiceServer interface {
 	// Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
 	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(context.Context, *ApplyRequest) (*ApplyResponse, error)
+	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+	SyncSchedules(context.Context, *SyncSchedulesRequest) (*SyncSchedulesResponse, error)
 	mustEmbedUnimplementedApplyServiceServer()
 }
 
@@ -158,6 +175,9 @@ func (UnimplementedApplyServiceServer) EnsureLimit(context.Context, *EnsureLimit
 }
 func (UnimplementedApplyServiceServer) Apply(context.Context, *ApplyRequest) (*ApplyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Apply not implemented")
+}
+func (UnimplementedApplyServiceServer) SyncSchedules(context.Context, *SyncSchedulesRequest) (*SyncSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncSchedules not implemented")
 }
 func (UnimplementedApplyServiceServer) mustEmbedUnimplementedApplyServiceServer() {}
 func (UnimplementedApplyServiceServer) testEmbeddedByValue()                      {}
@@ -270,6 +290,24 @@ func _ApplyService_Apply_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ApplyService_SyncSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ApplyServiceServer).SyncSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ApplyService_SyncSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ApplyServiceServer).SyncSchedules(ctx, req.(*SyncSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ApplyService_ServiceDesc is the grpc.ServiceDesc for ApplyService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -296,6 +334,10 @@ var ApplyService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Apply",
 			Handler:    _ApplyService_Apply_Handler,
+		},
+		{
+			MethodName: "SyncSchedules",
+			Handler:    _ApplyService_SyncSchedules_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -137,6 +137,7 @@ class Tables:
     families: lmdb._Database
     job_keys: lmdb._Database
     buckets: lmdb._Database
+    task_versions: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -187,3 +187,41 @@ class ApplyResponse(_message.Message):
     results: _containers.RepeatedCompositeFieldContainer[Ensured]
     index: int
     def __init__(self, results: _Optional[_Iterable[_Union[Ensured, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class TaskSet(_message.Message):
+    __slots__ = ("application", "application_is_derived", "names", "packages", "jobs")
+    APPLICATION_FIELD_NUMBER: _ClassVar[int]
+    APPLICATION_IS_DERIVED_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    PACKAGES_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    application: str
+    application_is_derived: bool
+    names: _containers.RepeatedScalarFieldContainer[str]
+    packages: _containers.RepeatedScalarFieldContainer[str]
+    jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.Job]
+    def __init__(self, application: _Optional[str] = ..., application_is_derived: bool = ..., names: _Optional[_Iterable[str]] = ..., packages: _Optional[_Iterable[str]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ...) -> None: ...
+
+class SyncSchedulesRequest(_message.Message):
+    __slots__ = ("namespace", "session", "tasks", "is_starting")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    TASKS_FIELD_NUMBER: _ClassVar[int]
+    IS_STARTING_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    session: int
+    tasks: TaskSet
+    is_starting: bool
+    def __init__(self, namespace: _Optional[str] = ..., session: _Optional[int] = ..., tasks: _Optional[_Union[TaskSet, _Mapping]] = ..., is_starting: bool = ...) -> None: ...
+
+class SyncSchedulesResponse(_message.Message):
+    __slots__ = ("results", "wants_tasks", "orphans", "index")
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    WANTS_TASKS_FIELD_NUMBER: _ClassVar[int]
+    ORPHANS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[Ensured]
+    wants_tasks: bool
+    orphans: _containers.RepeatedScalarFieldContainer[str]
+    index: int
+    def __init__(self, results: _Optional[_Iterable[_Union[Ensured, _Mapping]]] = ..., wants_tasks: bool = ..., orphans: _Optional[_Iterable[str]] = ..., index: _Optional[int] = ...) -> None: ...

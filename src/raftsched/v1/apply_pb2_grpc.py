@@ -64,6 +64,11 @@ class ApplyServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_apply__pb2.ApplyRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_apply__pb2.ApplyResponse.FromString,
                 _registered_method=True)
+        self.SyncSchedules = channel.unary_unary(
+                '/raftsched.v1.ApplyService/SyncSchedules',
+                request_serializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.FromString,
+                _registered_method=True)
 
 
 class ApplyServiceServicer(object):
@@ -113,6 +118,14 @@ class ApplyServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SyncSchedules(self, request, context):
+        """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ApplyServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -140,6 +153,11 @@ def add_ApplyServiceServicer_to_server(servicer, server):
                     servicer.Apply,
                     request_deserializer=raftsched_dot_v1_dot_apply__pb2.ApplyRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_apply__pb2.ApplyResponse.SerializeToString,
+            ),
+            'SyncSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.SyncSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -282,6 +300,33 @@ class ApplyService(object):
             '/raftsched.v1.ApplyService/Apply',
             raftsched_dot_v1_dot_apply__pb2.ApplyRequest.SerializeToString,
             raftsched_dot_v1_dot_apply__pb2.ApplyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SyncSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ApplyService/SyncSchedules',
+            raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -55,6 +55,10 @@ class ApplyServiceStub:
     """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
     The changes are not atomic, so repeat a call that was interrupted.
     """
+    SyncSchedules: _grpc.UnaryUnaryMultiCallable[_apply_pb2.SyncSchedulesRequest, _apply_pb2.SyncSchedulesResponse]
+    """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+    """
 
 @_typing.type_check_only
 class ApplyServiceAsyncStub(ApplyServiceStub):
@@ -82,6 +86,10 @@ class ApplyServiceAsyncStub(ApplyServiceStub):
     Apply: _aio.UnaryUnaryMultiCallable[_apply_pb2.ApplyRequest, _apply_pb2.ApplyResponse]  # type: ignore[assignment]
     """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
     The changes are not atomic, so repeat a call that was interrupted.
+    """
+    SyncSchedules: _aio.UnaryUnaryMultiCallable[_apply_pb2.SyncSchedulesRequest, _apply_pb2.SyncSchedulesResponse]  # type: ignore[assignment]
+    """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
     """
 
 class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -137,6 +145,16 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_apply_pb2.ApplyResponse, _abc.Awaitable[_apply_pb2.ApplyResponse]]:
         """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
         The changes are not atomic, so repeat a call that was interrupted.
+        """
+
+    @_abc_1.abstractmethod
+    def SyncSchedules(
+        self,
+        request: _apply_pb2.SyncSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_apply_pb2.SyncSchedulesResponse, _abc.Awaitable[_apply_pb2.SyncSchedulesResponse]]:
+        """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
+        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
         """
 
 def add_ApplyServiceServicer_to_server(servicer: ApplyServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from functools import partial
 
 import pytest
 
@@ -24,7 +25,8 @@ def test_a_denied_round_is_an_error_only_with_schedules(
 
     with ClusterWithRoles(app) as cluster, caplog.at_level(logging.DEBUG, "raftsched"):
         app.token = cluster.tokens.worker
-        asyncio.run(asyncio.wait_for(keep_registered(registrar, lambda: app._acall(registrar.run_round)), DEADLINE_S))
+        run_round = partial(registrar.run_round, session=1)
+        asyncio.run(asyncio.wait_for(keep_registered(registrar, lambda: app._acall(run_round)), DEADLINE_S))
     (record,) = [one for one in caplog.records if "not registered" in one.message]
     assert record.levelname == level
     assert "call needs the role editor" in record.message

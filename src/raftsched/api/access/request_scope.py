@@ -64,6 +64,8 @@ _UNCHECKED_IDS = re.compile(
 # These message fields are checked even when unset. A missing filter would match all namespaces. An update with `queue`
 # in its mask but no `job` message would move the job to the default queue, which the grant may not include.
 _CHECKED_IF_UNSET = ("filter", "job")
+# These requests change the existing jobs that have the names of their jobs.
+_BY_NAME_REQUESTS = ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest", "SyncSchedulesRequest")
 # These reads may refer to a job that has been deleted.
 _HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
 
@@ -277,7 +279,7 @@ class _RequestCheck:
             is_update = self._name == "UpdateJobRequest"
             if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
                 check_queue(self._grant, message.queue or DEFAULT_NAME)
-            if message.name and self._name in ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest"):
+            if message.name and self._name in _BY_NAME_REQUESTS:
                 self.subjects[resource_kinds.JOB_NAME, (namespace, message.name)] = True
         elif kind == "WorkflowDefinition" and message.name:
             self.subjects[resource_kinds.DEFINED_WORKFLOW, (namespace, message.name)] = True

@@ -68,7 +68,11 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _EDIT: "DeleteWorkflow",
         _DEFINE: "CreateWorkflow",
     },
-    "Apply": {_EDIT: "EnsureCalendar", _DEFINE: "EnsureJob EnsureWorkflow Apply", _ADMINISTER: "EnsureLimit"},
+    "Apply": {
+        _EDIT: "EnsureCalendar",
+        _DEFINE: "EnsureJob EnsureWorkflow Apply SyncSchedules",
+        _ADMINISTER: "EnsureLimit",
+    },
     "Backfill": {_VIEW: "PreviewBackfill GetBackfill ListBackfills", _STOP: "CancelBackfill", _START: "CreateBackfill"},
     "Bulk": {_VIEW: "PreviewBulkAction GetBulkAction ListBulkActions", _STOP: "CreateBulkAction CancelBulkAction"},
     "Calendar": {_VIEW: "GetCalendar ListCalendars", _EDIT: "PutCalendar DeleteCalendar"},

@@ -148,7 +148,7 @@ def _prunes(
     wanted = {keys.unpack_id(job_key) for job_key in current_jobs if job_key is not None}
     for declared, stage in zip(found, stages.prune_stages(found, wanted, ctx.view), strict=True):
         kind = cast("apply_pb2.ResourceKind", declared.kind)
-        yield Resource("", (kind, declared.namespace, declared.name), _plan_prune, declared, stage)
+        yield Resource("", (kind, declared.namespace, declared.name), plan_prune, declared, stage)
 
 
 def _resources(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> Iterator[Resource]:
@@ -280,7 +280,7 @@ def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
     return dict(differences.texts(message))
 
 
-def _plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
+def plan_prune(listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
     plan = Plan(ctx, cast("apply_pb2.ResourceKind", listed.kind), listed.namespace, listed.name)
     if plan.declared.owner != ctx.owner:
         # Another caller has pruned the resource or taken it over since this request was first planned.

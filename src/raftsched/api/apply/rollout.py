@@ -50,9 +50,10 @@ class Rollout:
         planners: asyncio.Semaphore,
         request: apply_pb2.ApplyRequest,
         context: RpcContext,
+        plan_request: Callable[[apply_pb2.ApplyRequest, PlanContext], list[Step]] = plan_all,
     ) -> None:
         self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
-        self._request, self._context = request, context
+        self._request, self._context, self._plan_request = request, context, plan_request
         self._results: dict[bytes, apply_pb2.Ensured] = {}
         # The parts of the first PlanContext that are reused when resources are planned again.
         self._listed: set[str] = set()
@@ -82,7 +83,7 @@ class Rollout:
         """Returns the steps that write, in stage order, and the ids of the dependent jobs to suppress during the
         rollout.
         """
-        steps = sorted(self._record_results(plan_all(self._request, ctx)), key=lambda step: step[0].stage)
+        steps = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda step: step[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
         if len(steps) < 2 or ctx.level < levels.LEVEL_3:

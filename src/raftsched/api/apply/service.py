@@ -8,7 +8,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from raftsched.api.apply.earlier_workers import plan_apply
 from raftsched.api.apply.rollout import Rollout
+from raftsched.api.apply.task_schedules import TaskSchedules
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -32,6 +34,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         self._gate = gate
         self._wall_ms = wall_ms
         self._planners = asyncio.Semaphore(_PLANNERS)
+        self._task_schedules = TaskSchedules(gate, wall_ms, self._planners)
 
     async def Apply(self, request: apply_pb2.ApplyRequest, context: RpcContext) -> apply_pb2.ApplyResponse:
         request.namespace = request.namespace or DEFAULT_NAMESPACE
@@ -43,8 +46,15 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         if request.HasField("request_id"):
             validate.check_request_id(request.request_id)
         await require_level(levels.LEVEL_2, self._gate, context)
-        results = await Rollout(self._gate, self._wall_ms, self._planners, request, context).run()
+        results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()
         return apply_pb2.ApplyResponse(results=results, index=self._gate.response_index)
+
+    async def SyncSchedules(
+        self, request: apply_pb2.SyncSchedulesRequest, context: RpcContext
+    ) -> apply_pb2.SyncSchedulesResponse:
+        request.namespace = request.namespace or DEFAULT_NAMESPACE
+        validate.check_namespace(request.namespace)
+        return await self._task_schedules.sync(request, context)
 
     async def EnsureJob(self, request: apply_pb2.EnsureJobRequest, context: RpcContext) -> apply_pb2.EnsureJobResponse:
         result = await self._ensure(request, "job", request.job.namespace, context)

@@ -17,11 +17,12 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_span, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.schedules import keep_registered
+from raftsched.client.tasks.schedules import Registrar, keep_registered
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -236,6 +237,9 @@ class Worker(TaskApp):
         successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
 
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
+
+        Under a decorator that catches exceptions, declare both arguments. The worker first calls the wrapper with both,
+        and needs to see the TypeError of a handler that takes only the context.
         """
         # The name is checked early to catch `@app.handler` without parentheses. The function would then be passed as
         # `name`, and never be registered.
@@ -408,7 +412,7 @@ class Worker(TaskApp):
                 taken_signals.enter_context(on_signals(self.stop, lambda: _reload(credentials)))
             link.start()
             await self._until_stopped(link)
-            # A draining worker starts no new runs, so it stops defending its schedules against other workers' changes.
+            # A draining worker starts no new runs, so its schedules no longer count.
             self._stop_registering()
             self._log_stopping(link, signals)
             await link.drain(self._wait_grace_period())
@@ -461,10 +465,14 @@ class Worker(TaskApp):
         if self._tasks or self._has_schedules:
             try:
                 registrar = self._registrar()
-                await keep_registered(registrar, lambda: self._acall(partial(self._in_namespace, registrar.run_round)))
+                await keep_registered(registrar, partial(self._run_schedule_round, registrar, link))
             except InvalidField as error:
                 if not link.failed.done():
                     link.failed.set_result(error)
+
+    async def _run_schedule_round(self, registrar: Registrar, link: "Link") -> list[Ensured]:
+        run_round = partial(registrar.run_round, session=await link.wait_for_session())
+        return await self._acall(partial(self._in_namespace, run_round))
 
     @property
     def _has_schedules(self) -> bool:

@@ -153,6 +153,12 @@ class Link:
         self._maintenance_task = self._start_task(self._maintain())
         self._loop_watch = LoopWatch(self.pool, session=lambda: self.session, lapse=self._lapse)
 
+    async def wait_for_session(self) -> int:
+        """Returns the id of the session, once there is one."""
+        while self.session is None:
+            await self._opened.wait()
+        return self.session.id
+
     def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         task.add_done_callback(self._task_ended)

@@ -25,7 +25,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
 from raftsched.v1 import apply_pb2
 
@@ -55,6 +55,8 @@ def ensure_with(
     _check(context, change)
     declared = change.declaration
     if guard(context.writer, declared) != change.guard or has_operation_in_progress(context.writer, declared.id):
+        raise EtagMismatch()
+    if change.task_revision not in (0, task_versions.of_namespace(context.writer, declared.namespace).revision):
         raise EtagMismatch()
     for one in change.updates:
         update.check_update(context, one)

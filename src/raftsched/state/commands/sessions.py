@@ -12,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.state.commands import acknowledge
+from raftsched.state.commands import acknowledge, declare_tasks
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
@@ -167,6 +167,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
             return
         lost += _lose_block(context, key, crashed_with)
     context.worker_groups.end(session)
+    declare_tasks.withdraw(context, session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
     ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)
@@ -206,6 +207,7 @@ def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.S
     renewed = replace(row, expiry_ms=context.now_ms + row.ttl_ms, heartbeat=max(row.heartbeat, renewal.sequence))
     if renewal.draining and context.level >= levels.LEVEL_2:
         renewed = replace(renewed, draining=True)
+        declare_tasks.withdraw(context, renewal.session)
     if renewed == row:
         return
     _write(context, renewal.session, row, renewed)

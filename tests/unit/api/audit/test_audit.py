@@ -44,7 +44,7 @@ UNAUDITED |= {"SpawnChildren", "CheckWait", "CancelChildren"}
 # These changes are made by Raft, not by a command. They have separate tests below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 # The audit records of these calls are built from their plan, in `ensured_record`.
-BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit"}
+BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit", "SyncSchedules"}
 # The calls whose commands are named differently.
 COMMANDS = {
     "CreateGrant": "put_grant",

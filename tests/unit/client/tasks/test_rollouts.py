@@ -1,348 +1,352 @@
-"""Schedules while workers of several code versions start and stop. The tests run each worker's rounds themselves."""
+"""Schedules while workers of several versions start and stop. The tests control the clock, sessions and rounds."""
 
 import asyncio
 import logging
 import random
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftsched.client import AccessMode, InvalidField, JobSpec, JobState, Role, SyncClient, Worker
-from raftsched.client.tasks import schedule_labels, schedules
-from raftsched.testing import LocalCluster
-from tests.unit.client.scripted_cluster import serving
-from tests.waiting import DEADLINE_S, eventually
+from raftsched.api.apply import rollout
+from raftsched.client import AccessMode, Client, InvalidField, JobSpec, JobState, PermissionDenied, Role, Worker
+from raftsched.client.tasks.schedules import Registrar
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.state.commands.declare_tasks import STOPPED_MAX
+from raftsched.state.queries.task_schedules import GRACE_MS
+from raftsched.state.results import SessionOpened
+from tests.soak import seeds
+from tests.unit.api.apply.support import expire, handlers_in
+from tests.unit.api.support import START_MS, Api, running_api
+from tests.waiting import DEADLINE_S
 
-# After so many rounds, every change has been made: two until a new vote, and then those that the vote must stand.
-ENOUGH_ROUNDS = 3 + max(schedules.ROUNDS_TO_WIN.values())
-OFTEN, SELDOM = {"cron": "* * * * *"}, {"every": 120}
-RUNS_IN_TWO_MINUTES = {"often": 2, "seldom": 1}
-SETTINGS: dict[str | None, dict[str, Any]] = {"often": OFTEN, "seldom": SELDOM, None: {}}
+GRACE_S = GRACE_MS // 1000
+EVERY_S = 5
 # A name that no user has chosen, like a Django project's default.
 DERIVED = "store"
-# A code version: for each task, the key of its SETTINGS.
-Code = dict[str, str | None]
+# A version: for each task, the priority of its schedule, or None if it has no schedule.
+Code = dict[str, int | None]
 
 
-def application(name: str, code: Code, **options: Any) -> Worker:
-    app = Worker(application=name, **options)
-    app._derived_application = DERIVED
-    for task, kind in code.items():
-        app.task(name=task, **SETTINGS[kind])(lambda: None)
-    return app
-
-
-class Running:
-    """A worker that has started. A worker writes nothing when it stops, so dropping it is both a stop and a crash."""
-
-    def __init__(self, app: Worker) -> None:
-        self._app, self._registrar = app, app._registrar()
-        self.run_round()
-
-    def run_round(self) -> None:
-        self._app._call(partial(self._app._in_namespace, self._registrar.run_round))
-
-
-def start(name: str, code: Code) -> Running:
-    return Running(application(name, code))
-
-
-def run_rounds(*workers: Running, count: int = ENOUGH_ROUNDS) -> None:
-    for _ in range(count):
-        for worker in workers:
-            worker.run_round()
-
-
-def start_as_0_3_0(cluster: LocalCluster, name: str, code: Code) -> None:
-    """Makes the call with which a worker of 0.3.0 registers its schedules."""
-    specs = [task.schedule for task in application(name, code).tasks.values() if task.schedule]
-    is_named = name not in ("", DERIVED)
-    cluster.client.apply(specs, application=f"tasks.{name}" if is_named else "tasks", prune=is_named, take_over=True)
-
-
-@dataclass(frozen=True)
-class Stored:
-    id: int
-    kind: str
-    is_paused: bool
-
-
-def stored(cluster: LocalCluster) -> dict[str, Stored]:
-    return {
-        job.name: Stored(job.id, "often" if job.cron else "seldom", job.state is JobState.PAUSED)
-        for job in cluster.jobs()
-        if job.state in (JobState.SCHEDULED, JobState.PAUSED)
+def registrar(code: Code, application: str = "shop", **settings: Any) -> Registrar:
+    settings = settings or {"every": EVERY_S}
+    specs = {
+        name: None if kind is None else JobSpec(name, name=name, priority=kind, **settings)
+        for name, kind in code.items()
     }
+    return Registrar(specs, application, is_unique=application not in ("", DERIVED))
 
 
-def kinds(cluster: LocalCluster) -> dict[str, str]:
-    return {name: one.kind for name, one in stored(cluster).items()}
+@dataclass(eq=False)
+class Running:
+    code: Code
+    registrar: Registrar
+    session: int
+    # Whether the worker only votes, like one of 0.4.0.
+    votes: bool
 
 
-def writes(cluster: LocalCluster) -> int:
-    return sum(1 for _ in cluster.client.audit(linearizable=True))
+class Fleet:
+    """The workers of one namespace. `ran` has the handler and the scheduled second of each run."""
+
+    def __init__(self, api: Api, client: Client) -> None:
+        self.api, self.core, self.client = api, api.core, client
+        self.workers: list[Running] = []
+        self.ran: list[tuple[str, int]] = []
+
+    @property
+    def now_s(self) -> int:
+        return (self.core.now_ms - START_MS) // 1000
+
+    def open_session(self, code: Code, namespace: str = "") -> int:
+        opening = {"worker": "w", "queues": ["other"], "ttl_ms": 86_400_000, "namespace": namespace}
+        session = self.core.apply_as(SessionOpened, Command(open_session=opening)).session
+        self.core.apply(Command(name_handlers={"session": session, "handlers": ["plain", *code]}))
+        return session
+
+    async def start(self, code: Code, application: str = "shop", *, votes: bool = False, **settings: Any) -> Running:
+        worker = Running(code, registrar(code, application, **settings), self.open_session(code), votes)
+        await self.run_round(worker)
+        self.workers.append(worker)
+        return worker
+
+    def stop(self, *workers: Running) -> None:
+        for worker in workers:
+            self.workers.remove(worker)
+            self.core.close_session(worker.session)
+
+    async def run_round(self, worker: Running) -> None:
+        self.core.machine.commit()
+        if worker.votes:
+            await worker.registrar._voter.run_round(self.client)
+        else:
+            await worker.registrar.run_round(self.client, worker.session)
+
+    async def wait(self, seconds: int = GRACE_S) -> None:
+        """Lets time pass. Every five seconds the due jobs run, and then each worker has a round."""
+        for _ in range(seconds // EVERY_S):
+            self.core.now_ms += EVERY_S * 1000
+            self.core.apply(Command(tick={"limit": 100}))
+            self.core.fire()
+            leased = self.core.lease(session := self.core.open_session())
+            self.ran += zip(
+                handlers_in(leased), [(at - START_MS) // 1000 for at in leased.scheduled_for_ms], strict=True
+            )
+            self.core.succeed(leased)
+            self.core.close_session(session)
+            for worker in self.workers:
+                await self.run_round(worker)
+
+    async def stored(self) -> dict[str, int]:
+        jobs = [job async for job in self.client.list(linearizable=True)]
+        return {job.name: job.priority for job in jobs if job.state in (JobState.SCHEDULED, JobState.PAUSED)}
 
 
 @pytest.fixture
-def cluster() -> Iterator[LocalCluster]:
-    runner = Worker()
-    runner.fallback(lambda _context: None)
-    with LocalCluster(runner) as cluster:
-        yield cluster
+async def fleet(tmp_path: Path) -> AsyncIterator[Fleet]:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
+        yield Fleet(api, client)
 
 
-class Rollouts:
-    """Generates starts, stops and pauses, and compares the cluster with a model after each of them."""
+class Model:
+    """The rules of docs/tasks.md for one application. Versions are known by their positions in `versions`."""
 
-    def __init__(self, cluster: LocalCluster, seed: int) -> None:
-        self.cluster, self.random = cluster, random.Random(seed)
-        self.versions = [(self.random.choice(["shop", "shop", DERIVED]), self._code()) for _ in range(3)]
-        self.workers: dict[Running, Code] = {}
+    def __init__(self) -> None:
+        self.versions: list[Code] = []
+        self.workers = Counter[int]()
+        # When each version got its first worker, or lost its last.
+        self.since_s: dict[int, int] = {}
+        self.leader_s = -GRACE_S
+        self.jobs: dict[str, int] = {}
         self.paused: set[str] = set()
-        self.before: dict[str, Stored] = {}
-        # The definitions that each schedule's job has had.
-        self.history: set[tuple[int, str]] = set()
 
-    def _code(self) -> Code:
-        tasks = self.random.sample(["shop.a", "shop.b", "shop.tasks.c"], self.random.randint(1, 3))
-        return {"shop.mail": None} | {task: self.random.choice(["often", "seldom", "seldom", None]) for task in tasks}
+    def count(self, code: Code, change: int, now_s: int) -> None:
+        if code not in self.versions:
+            self.versions.append(code)
+        version = self.versions.index(code)
+        if 0 in (self.workers[version], self.workers[version] + change):
+            self.since_s[version] = now_s
+        self.workers[version] += change
 
-    def step(self) -> None:
-        action = self.random.choices(["start", "start 0.3.0", "stop", "pause", "rounds"], [4, 1, 3, 2, 5])[0]
-        name, code = self.random.choice(self.versions)
+    def run_round(self, code: Code, now_s: int) -> None:
+        is_patient = now_s < max(self.since_s[self.versions.index(code)], self.leader_s) + GRACE_S
+        live = [
+            one
+            for at, one in enumerate(self.versions)
+            if is_patient or self.workers[at] or now_s < self.since_s[at] + GRACE_S
+        ]
+        for name in {*code, *self.jobs}:
+            having = [one for one in live if one.get(name)]
+            if (kind := code.get(name)) and (having[-1] == code or name not in self.jobs):
+                self.jobs[name] = kind
+            elif not having and name not in self.paused:
+                self.jobs.pop(name, None)
+
+
+@pytest.mark.parametrize("seed", seeds(3, 40))
+async def test_generated_rollouts_follow_the_model_and_run_each_tick_once(fleet: Fleet, seed: int) -> None:
+    rng, model, due = random.Random(seed), Model(), list[tuple[str, int]]()
+    versions = [{name: rng.choice([1, 2, 3, None]) for name in rng.sample("abcd", 3)} for _ in range(4)]
+
+    async def start(code: Code) -> None:
+        await fleet.start(code)
+        model.count(code, 1, fleet.now_s)
+        model.run_round(code, fleet.now_s)
+
+    def stop(*workers: Running) -> None:
+        fleet.stop(*workers)
+        for worker in workers:
+            model.count(worker.code, -1, fleet.now_s)
+
+    async def wait() -> None:
+        rng.shuffle(fleet.workers)
+        await fleet.wait(EVERY_S)
+        due.extend((name, fleet.now_s) for name in model.jobs.keys() - model.paused)
+        for worker in fleet.workers:
+            model.run_round(worker.code, fleet.now_s)
+
+    for action in rng.choices(["start", "stop", "lose", "elect", "pause", "wait"], [4, 4, 1, 1, 1, 12], k=60):
         if action == "start":
-            self.start(name, code)
-        elif action == "start 0.3.0":
-            # Such a worker overwrites and prunes at will, and forgets earlier definitions. The next round restores what
-            # is missing, with its pause.
-            start_as_0_3_0(self.cluster, name, code)
-            self.history.clear()
-            self.start(name, code, is_checked=False)
-            run_rounds(*self.workers, count=1)
-            self.before = stored(self.cluster)
-        elif action == "stop" and self.workers:
-            del self.workers[self.random.choice([*self.workers])]
-        elif action == "pause" and self.before:
-            task = self.random.choice(sorted(self.before))
-            (self.cluster.client.resume if task in self.paused else self.cluster.client.pause)(task)
-            self.paused ^= {task}
-        elif action == "rounds":
-            self.run_rounds(self.random.randint(1, 4))
-        self.check()
-
-    def start(self, name: str, code: Code, *, is_checked: bool = True) -> None:
-        worker = start(name, code)
-        if is_checked:
-            self.check(starting=code)
-        self.workers[worker] = code
-
-    def run_rounds(self, count: int) -> None:
-        for _ in range(count):
-            run_rounds(*self.random.sample([*self.workers], len(self.workers)), count=1)
-            self.check()
-
-    def check(self, starting: Code | None = None) -> None:
-        now = stored(self.cluster)
-        wanted = {(task, kind) for code in self.workers.values() for task, kind in code.items() if kind}
-        assert {task for task, _ in wanted} <= now.keys()
-        assert {task for task, one in now.items() if one.is_paused} == self.paused & now.keys()
-        for task, old in self.before.items():
-            if (old.is_paused and task in self.paused) or any(task == one for one, _ in wanted):
-                assert now[task].id == old.id
-            if (task, old.kind) in wanted and now[task].kind != old.kind:
-                assert starting is not None, "only a starting worker overrules a running worker"
-                assert (old.id, now[task].kind) not in self.history, "and only with a new definition"
-        self.history |= {(one.id, one.kind) for task, one in now.items() if now[task] != self.before.get(task)}
-        self.before = now
-
-    def end(self) -> None:
-        """Ends the rollout with the workers of one version, which need not have started last."""
-        if not self.workers:
-            self.start(*self.random.choice(self.versions))
-        code = self.random.choice([*self.workers.values()])
-        self.workers = {worker: code for worker, its in self.workers.items() if its is code}
-        self.run_rounds(ENOUGH_ROUNDS + 2)
-        running = {task: kind for task, kind in code.items() if kind and task not in self.paused}
-        assert {task: one.kind for task, one in self.before.items() if not one.is_paused} == running
-        self.cluster.run_until_idle()
-        ran = Counter(one.handler for one in self.cluster.advance(120))
-        assert ran == {task: RUNS_IN_TWO_MINUTES[kind] for task, kind in running.items()}
+            await start(rng.choice(versions))
+        elif action == "stop" and fleet.workers:
+            stop(rng.choice(fleet.workers))
+        elif action == "lose" and fleet.workers:
+            stop(worker := rng.choice(fleet.workers))
+            worker.session = fleet.open_session(worker.code)
+            fleet.workers.append(worker)
+            await fleet.run_round(worker)
+            model.count(worker.code, 1, fleet.now_s)
+            model.run_round(worker.code, fleet.now_s)
+        elif action == "elect":
+            fleet.core.apply(Command(leader_started={"session_grace_ms": 1}))
+            model.leader_s = fleet.now_s
+        elif action == "pause" and "a" in model.jobs:
+            await (fleet.client.resume if model.paused else fleet.client.pause)("a")
+            model.paused ^= {"a"}
+        else:
+            await wait()
+        assert await fleet.stored() == model.jobs
+    stop(*fleet.workers)
+    await start(last := rng.choice(versions))
+    for _ in range(GRACE_S // EVERY_S):
+        await wait()
+    kept = {name: model.jobs[name] for name in model.paused}
+    assert await fleet.stored() == kept | {name: kind for name, kind in last.items() if kind}
+    # A resumed job also catches up.
+    assert sorted(one for one in fleet.ran if one[0] != "a") == sorted(one for one in due if one[0] != "a")
 
 
-@pytest.mark.parametrize("seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 41))])
-def test_generated_rollouts_end_with_the_schedules_of_the_remaining_workers(
-    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, seed: int
+async def test_a_canary_changes_schedules_at_once_and_until_it_dies(fleet: Fleet) -> None:
+    old = await fleet.start({"a": 1, "b": 1})
+    canary = await fleet.start({"a": 2, "c": 1})
+    assert await fleet.stored() == {"a": 2, "b": 1, "c": 1}
+    fleet.stop(old)
+    await fleet.wait(10)
+    await fleet.start(old.code)
+    writes = fleet.core.submitted
+    await fleet.wait(30)
+    assert (await fleet.stored(), fleet.core.submitted) == ({"a": 2, "b": 1, "c": 1}, writes)
+    fleet.core.apply(Command(renew={"sessions": [{"session": canary.session, "draining": True}]}))
+    await fleet.wait()
+    assert await fleet.stored() == old.code
+
+
+async def test_a_changed_cron_runs_each_tick_once(fleet: Fleet) -> None:
+    await fleet.start({"a": 1}, cron="*/10 * * * * *")
+    await fleet.wait(20)
+    fleet.stop(await fleet.start({"a": 1}, cron="*/5 * * * * *"))
+    await fleet.wait(30)
+    assert [second for _, second in fleet.ran] == [10, 20, 25, 30, 35, 40, 50]
+
+
+async def test_a_worker_that_arrives_during_a_removal_keeps_its_schedule(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(schedules, "SEARCH_ROUNDS", 3)
-    rollouts = Rollouts(cluster, seed)
-    for _ in range(2):
-        for _ in range(10):
-            rollouts.step()
-        rollouts.end()
+    async def arrive(*_: object) -> None:
+        monkeypatch.undo()
+        await fleet.start({"a": 1})
+
+    fleet.stop(await fleet.start({"a": 1}))
+    await fleet.start({})
+    monkeypatch.setattr(rollout, "wait_for_ticks", arrive)
+    await fleet.wait()
+    assert len(fleet.workers) == 2
+    assert [one.action async for one in fleet.client.audit()] == ["job.create"]
 
 
-def test_workers_side_by_side_keep_every_tick_and_flip_nothing(cluster: LocalCluster) -> None:
-    old, new = {"shop.a": "seldom", "shop.b": "seldom"}, {"shop.a": "often", "shop.c": "seldom"}
-    workers = [start("shop", old), start("shop", new)]
-    before, ran = stored(cluster), Counter[str]()
-    assert kinds(cluster) == old | new
-    for _ in range(ENOUGH_ROUNDS + 1):
-        workers[0] = start("shop", old) if ran["shop.c"] == 1 else workers[0]
-        run_rounds(*workers, count=1)
-        ran.update(one.handler for one in cluster.advance(30))
-        assert stored(cluster) == before
-    assert ran == {"shop.a": 4, "shop.b": 2, "shop.c": 2}
+@pytest.mark.parametrize("application", ["shop", DERIVED])
+async def test_voting_workers_beside_declaring_ones_flip_nothing(fleet: Fleet, application: str) -> None:
+    code: Code = {"shop.a": 1, "shop.b": 1, "shop.c": None}
+    await fleet.start(code, application, votes=True)
+    new = await fleet.start({"shop.a": 2, "shop.b": None, "shop.c": 1}, application)
+    writes = fleet.core.submitted
+    await fleet.start(code, application, votes=True)
+    await fleet.wait(40)
+    assert (await fleet.stored(), fleet.core.submitted) == ({"shop.a": 2, "shop.b": 1, "shop.c": 1}, writes)
+    fleet.stop(new)
+    await fleet.wait(30)
+    assert await fleet.stored() == {"shop.a": 1, "shop.b": 1}
+    fleet.stop(*fleet.workers)
+    await fleet.start(new.code, application)
+    await fleet.wait()
+    assert await fleet.stored() == {"shop.a": 2, "shop.c": 1}
+    assert [at for name, at in fleet.ran if name == "shop.a"] == [*range(EVERY_S, fleet.now_s + 1, EVERY_S)]
 
 
-def test_the_number_of_writes_does_not_grow_with_the_number_of_workers(cluster: LocalCluster) -> None:
-    old, new = ([start("shop", {"shop.a": kind}) for _ in range(5)] for kind in ("seldom", "often"))
-    before = writes(cluster)
-    run_rounds(*(worker for pair in zip(old, new, strict=True) for worker in pair), count=4)
-    assert 0 < writes(cluster) - before <= 2 * 4
-    run_rounds(*new, count=1)
-    before = writes(cluster)
-    run_rounds(*new, count=2)
-    assert writes(cluster) == before
+async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
+    fleet.stop(await fleet.start({"a": 1}))
+    await fleet.client.pause("a", "deletes too much")
+    # A worker of 0.3.0 makes this call.
+    assert await fleet.client.apply([], application="tasks.shop", prune=True, take_over=True) == []
+    assert await registrar({}).register(fleet.client) == []
+    await fleet.start({"a": 2})
+    await fleet.client.cancel("a")
+    await fleet.wait()
+    job = await fleet.client.get("a")
+    assert (job.state, job.pause_note, fleet.ran) == (JobState.PAUSED, "deletes too much", [])
 
 
-@pytest.mark.parametrize(("was", "now"), [("", "shop"), ("shop", DERIVED), (DERIVED, "shop"), ("shop", "")])
-def test_a_renamed_application_removes_its_own_schedules_only(
-    cluster: LocalCluster, caplog: pytest.LogCaptureFixture, was: str, now: str
+async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> None:
+    await fleet.start({"a": 1})
+    await fleet.client.update("a", priority=7)
+    await fleet.wait()
+    assert await fleet.stored() == {"a": 7}
+    await fleet.start({"a": 1})
+    assert await fleet.stored() == {"a": 1}
+
+
+async def test_a_schedule_that_has_reached_its_end_does_not_start_again(fleet: Fleet) -> None:
+    await fleet.start({"a": 1}, every=EVERY_S, max_runs=1)
+    await fleet.wait()
+    expire(fleet.api)
+    await fleet.wait()
+    assert ([job async for job in fleet.client.list()], len(fleet.ran)) == ([], 1)
+
+
+async def test_an_invalid_version_does_not_count(fleet: Fleet) -> None:
+    with pytest.raises(InvalidField, match=r"^a\.cron"):
+        await fleet.start({"a": 1}, cron="61 * * * *")
+    assert fleet.core.submitted == 0
+
+
+@pytest.mark.parametrize(("was", "now"), [("", "shop"), ("shop", DERIVED), (DERIVED, DERIVED), ("shop", "")])
+async def test_an_application_removes_its_own_schedules_only(
+    fleet: Fleet, caplog: pytest.LogCaptureFixture, was: str, now: str
 ) -> None:
-    start(was, {"shop.mail": None, "library.clean": None, "shop.a": "seldom"})
-    start("blog", {"library.clean": None, "blog.a": "seldom"})
-    start("admin", {"shop.admin.a": "seldom"})
-    start_as_0_3_0(cluster, "", {"shop.old": "seldom", "wiki.a": "seldom"})
-    cluster.client.ensure_job(JobSpec("shop.mail", name="shop.mail", every=120))
-    run_rounds(start(now, {"shop.mail": None, "library.clean": None}))
-    assert kinds(cluster).keys() == {"blog.a", "shop.admin.a", "shop.old", "wiki.a", "shop.mail"}
-    assert caplog.text.count("shop.old has no task here") == 1
-    assert "wiki.a" not in caplog.text
+    await fleet.start({"shop.mail": None, "library.clean": None, "shop.a": 1}, was)
+    await fleet.start({"library.clean": None, "blog.a": 1}, "blog")
+    await fleet.start({"shop.admin.a": 1}, "admin")
+    await fleet.start({"shop.old": 1, "wiki.a": 1}, "")
+    fleet.stop(*fleet.workers)
+    await fleet.client.ensure_job(JobSpec("shop.mail", name="shop.mail", every=120))
+    async with Client([fleet.api.address], namespace="staging") as staging:
+        await Fleet(fleet.api, staging).start({"shop.a": 2}, was)
+        await fleet.start({"shop.mail": None, "library.clean": None}, now)
+        await fleet.wait(25)
+        assert (await staging.get("shop.a")).state is JobState.SCHEDULED
+    assert (await fleet.stored()).keys() == {"blog.a", "shop.admin.a", "shop.old", "wiki.a", "shop.mail"}
+    assert caplog.text.count("has no task here") == caplog.text.count("shop.old has no task here") == 1
 
 
-@pytest.mark.parametrize("shared", [None, "seldom"])
-def test_applications_with_chosen_names_leave_each_others_schedules_alone(
-    cluster: LocalCluster, caplog: pytest.LogCaptureFixture, shared: str | None
-) -> None:
-    start("mail", {"shop.shared": shared, "shop.mail": "often", "shop.optional": "often"})
-    reports: Code = {"shop.shared": shared, "shop.report": "often", "shop.optional": None}
-    application("reports", reports).register_schedules()
-    run_rounds(start("reports", reports))
-    assert kinds(cluster).keys() - {"shop.shared"} == {"shop.mail", "shop.optional", "shop.report"}
-    assert "shop.mail is another application's" in caplog.text
+async def test_named_applications_may_share_a_schedule(fleet: Fleet) -> None:
+    await fleet.start({"shop.shared": 1, "shop.report": None}, "mail")
+    reports = await fleet.start({"shop.shared": 2, "shop.report": 1}, "reports")
+    writes = fleet.core.submitted
+    await fleet.wait()
+    assert fleet.core.submitted == writes
+    fleet.stop(reports)
+    await fleet.wait()
+    assert await fleet.stored() == {"shop.shared": 1, "shop.report": 1}
 
 
-def test_applications_in_one_package_may_have_functions_of_the_same_name(cluster: LocalCluster) -> None:
-    for name in ("mail", "reports"):
-        application(name, {f"shop.{name}.clean_up": "often"}).register_schedules()
-    assert stored(cluster).keys() == {"shop.mail.clean_up", "shop.reports.clean_up"}
+async def test_changes_need_the_callers_rights_and_are_audited(fleet: Fleet) -> None:
+    await fleet.client.create("pay", name="pay", queue="bank", every=60)
+    admin = (await fleet.client.create_token("admin", Role.ADMIN)).token
+    editor = (await fleet.client.create_token("ed", Role.EDITOR, namespace="default", queues=["default"])).token
+    async with Client([fleet.api.address], token=admin) as client:
+        await client.set_access_mode(AccessMode.ENFORCE)
+    async with Client([fleet.api.address], token=editor) as fleet.client:
+        writes = fleet.core.submitted
+        for name, queue in (("pay", "default"), ("b", "bank")):
+            with pytest.raises(PermissionDenied, match="queue bank"):
+                await fleet.start({name: 1}, every=60, queue=queue)
+        assert await registrar({"b": 1}).run_round(fleet.client, fleet.open_session({}, "bank")) == []
+        assert fleet.core.submitted == writes
+        fleet.stop(await fleet.start({"a": 1}))
+        await fleet.start({})
+        await fleet.wait()
+        records = [(one.action, one.caller.name) async for one in fleet.client.audit("a")]
+        assert records == [("job.prune", "ed"), ("job.create", "ed")]
 
 
-@pytest.mark.parametrize("count", [29, 31, 32])
-def test_a_schedule_may_use_all_labels(cluster: LocalCluster, count: int) -> None:
-    own = {f"key{number}": "value" for number in range(count)}
-
-    def labelled(kind: str) -> Running:
-        app = Worker(application="shop")
-        app.task(name="shop.a", labels=own, **SETTINGS[kind])(lambda: None)
-        return Running(app)
-
-    old, new = labelled("seldom"), labelled("often")
-    run_rounds(old, new)
-    assert kinds(cluster) == {"shop.a": "often"}
-    assert cluster.client.get("shop.a").labels.items() >= own.items()
-    run_rounds(start("shop", {}))
-    assert kinds(cluster) == {}
-
-
-@pytest.mark.parametrize("is_old_0_3_0", [False, True])
-def test_a_pause_outlasts_a_rollback(cluster: LocalCluster, is_old_0_3_0: bool) -> None:
-    new = application("shop", {"shop.purge": "often"})
-    new.register_schedules()
-    cluster.client.pause("shop.purge", "deletes too much")
-    if is_old_0_3_0:
-        start_as_0_3_0(cluster, "shop", {})
-    else:
-        application("shop", {}).register_schedules()
-    new.register_schedules()
-    job = cluster.client.get("shop.purge")
-    assert (job.state, job.pause_note, job.cron) == (JobState.PAUSED, "deletes too much", OFTEN["cron"])
-    assert cluster.advance(120) == []
-    cluster.client.resume("shop.purge")
-    application("shop", {}).register_schedules()
-    assert stored(cluster) == {}
-    new.register_schedules()
-    assert not stored(cluster)["shop.purge"].is_paused
-
-
-def test_a_pause_is_finished_after_a_crash_of_the_worker_that_restored_it(cluster: LocalCluster) -> None:
-    cluster.client.ensure_job(JobSpec("shop.a", name="shop.a", every=10**6, labels={schedule_labels.PAUSE: "why"}))
-    start("shop", {"shop.a": "often"})
-    job = cluster.client.get("shop.a")
-    assert (job.state, job.pause_note, job.cron) == (JobState.PAUSED, "why", OFTEN["cron"])
-
-
-def test_an_update_by_hand_lasts_until_a_worker_starts(cluster: LocalCluster) -> None:
-    worker = start("shop", {"shop.a": "often"})
-    cluster.client.update("shop.a", priority=7)
-    run_rounds(worker)
-    assert cluster.client.get("shop.a").priority == 7
-    start("shop", {"shop.a": "often"})
-    assert cluster.client.get("shop.a").priority == 0
-
-
-def test_a_schedule_that_has_reached_its_end_does_not_start_again(cluster: LocalCluster) -> None:
-    def limited(max_runs: int) -> Running:
-        app = Worker(application="shop")
-        app.task(name="shop.a", every=60, max_runs=max_runs)(lambda: None)
-        return Running(app)
-
-    old, new = limited(2), limited(1)
-    assert len(cluster.advance(180)) == 1
-    run_rounds(old, new)
-    assert cluster.client.get("shop.a").max_runs == 1
-    cluster.client.delete("shop.a")
-    run_rounds(new)
-    assert cluster.advance(180) == []
-
-
-def test_an_editor_of_one_namespace_and_queue_suffices(cluster: LocalCluster) -> None:
-    admin = cluster.client.create_token("admin", Role.ADMIN).token
-    editor, worker = (
-        cluster.client.create_token(role.lower(), role, namespace="shop", queues=["default"]).token
-        for role in (Role.EDITOR, Role.WORKER)
-    )
-    with SyncClient(token=admin, namespace="shop") as client:
-        client.set_access_mode(AccessMode.ENFORCE)
-        version = partial(application, namespace="shop", token=editor)
-        old = Running(version("shop", {"shop.a": "seldom", "shop.b": "seldom"}))
-        new = Running(version(DERIVED, {"shop.a": "often", "shop.c": "seldom"}))
-        run_rounds(old, new, count=3)
-        run_rounds(old)
-        assert {job.name: job.cron for job in client.list(state=JobState.SCHEDULED)} == {"shop.a": None, "shop.b": None}
-        assert application("", {"shop.a": None}, namespace="shop", token=worker).register_schedules() == []
-        assert not client.refusals()
-
-
-@pytest.mark.cluster
-async def test_serving_workers_run_rounds(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(schedules, "ROUND_S", 0.05)
-    version = partial(application, "shop", addresses=[address], namespace="rounds", queues=["rounds"])
-    with SyncClient([address], "rounds") as client:
-
-        async def has(*names: str) -> bool:
-            jobs = await asyncio.to_thread(lambda: [*client.list(namespace="*", state=JobState.SCHEDULED)])
-            return {job.name for job in jobs if job.namespace == "rounds"} == {*names}
-
-        async with serving(version({"shop.new": "seldom"})):
-            async with serving(version({"shop.old": "seldom"})):
-                await eventually(lambda: has("shop.new", "shop.old"))
-            await eventually(lambda: has("shop.new"))
-        client.cancel("shop.new")
+async def test_stopped_versions_are_forgotten(fleet: Fleet) -> None:
+    for number in range(STOPPED_MAX + 3):
+        fleet.stop(await fleet.start({f"task{number}": None}))
+    view = fleet.core.machine.view()
+    assert view.entries(view.tables.task_versions) == 1 + STOPPED_MAX
 
 
 @pytest.mark.cluster

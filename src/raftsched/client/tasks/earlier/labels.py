@@ -1,4 +1,4 @@
-"""The labels of a schedule's job, through which workers of different code versions coordinate; see schedules.py."""
+"""The labels of a schedule's job, through which workers of different code versions coordinate; see votes.py."""
 
 import hashlib
 import secrets
@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 
 from raftsched.client.messages import convert
+from raftsched.client.tasks.names import package_of
 from raftsched.client.values import Job, JobSpec
 
 PREFIX = "raftsched."
@@ -94,15 +95,6 @@ def shares_task(job: Job, tasks: Collection[str], application: str) -> bool:
     """
     length = _DIGEST_LENGTH if job.labels.get(APPLICATION, "") == application else None
     return not {one[:length] for one in tasks}.isdisjoint(one[:length] for one in job.labels.get(TASKS, "").split())
-
-
-def package_of(task: str) -> str:
-    """Returns the package that contains a task's module, or the module itself if it is in no package.
-
-    That is "shop" for both "shop.tasks.bill" and "shop.bill".
-    """
-    module = task.rpartition(".")[0]
-    return module.rpartition(".")[0] or module
 
 
 def _digest(content: bytes) -> str:

@@ -1,0 +1,185 @@
+"""Serves SyncSchedules: records a worker's tasks, and makes the changes that state/queries/task_schedules.py decides.
+
+The changes are an ordinary rollout, so they keep every tick, and are authorized and audited like those of an Apply.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from raftsched.api.apply import stages
+from raftsched.api.apply.comparison import recurs
+from raftsched.api.apply.jobs import plan_job
+from raftsched.api.apply.plans import Plan, PlanContext, within
+from raftsched.api.apply.resources import Resource, plan_prune
+from raftsched.api.apply.rollout import Rollout
+from raftsched.api.calls import validate
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
+from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, TaskVersion
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries import audit
+from raftsched.state.queries.task_schedules import Decision, application_of
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.store.jobs import task_versions
+from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB, SyncSchedulesRequest, SyncSchedulesResponse
+
+# The workers of one version share a check for this long, so that the cost of polls does not grow with the fleet.
+_CHECK_EVERY_MS = 2_000
+_CURRENT = job_pb2.ReadOptions(linearizable=True)
+
+
+class TaskSchedules:
+    """The SyncSchedules calls of one node. The arguments are those of `Rollout`."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int], planners: asyncio.Semaphore) -> None:
+        self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
+        self._rollout = partial(Rollout, gate, wall_ms, planners)
+        # The orphans of each (namespace, version) that had nothing to change in the period of checks `_period`.
+        self._unchanged: dict[tuple[str, bytes], list[str]] = {}
+        self._period = 0
+
+    async def sync(self, request: SyncSchedulesRequest, context: RpcContext) -> SyncSchedulesResponse:
+        """Serves a request whose namespace has been validated."""
+        is_poll = not request.HasField("tasks")
+        is_supported = self._gate.core.machine.level >= levels.LEVEL_5
+        await self._gate.wait_readable(job_pb2.ReadOptions() if is_poll and is_supported else _CURRENT, context)
+        levels.require(levels.LEVEL_5, self._gate.core.machine.level, field="")
+        with self._gate.core.store.read() as view:
+            declared = task_versions.of_session(view, request.session).get(request.namespace)
+            is_served = not request.session or task_versions.may_declare(view, request.session, request.namespace)
+        if is_poll and declared is not None:
+            return await self._poll(request.namespace, declared, context)
+        if is_poll or not is_served:
+            return SyncSchedulesResponse(wants_tasks=True)
+        with within("tasks"):
+            return await self._declare_and_apply(request, declared, context)
+
+    async def _poll(self, namespace: str, digest: bytes, context: RpcContext) -> SyncSchedulesResponse:
+        def check(view: View) -> SyncSchedulesResponse:
+            decision = Decision(view, namespace, digest)
+            differs = bool(decision.obsolete) or any(map(decision.applies, decision.version.schedules))
+            return SyncSchedulesResponse(wants_tasks=differs, orphans=decision.orphans)
+
+        async with self._planners:
+            if (period := self._wall_ms() // _CHECK_EVERY_MS) != self._period:
+                self._period, self._unchanged = period, {}
+            if (namespace, digest) in self._unchanged:
+                return SyncSchedulesResponse(orphans=self._unchanged[namespace, digest])
+            response = await self._gate.read(check, job_pb2.ReadOptions(), context)
+            if not response.wants_tasks:
+                self._unchanged[namespace, digest] = [*response.orphans]
+            return response
+
+    async def _declare_and_apply(
+        self, request: SyncSchedulesRequest, declared: bytes | None, context: RpcContext
+    ) -> SyncSchedulesResponse:
+        async with self._planners:
+            version = await asyncio.to_thread(_checked_version, request)
+        apply = partial(
+            apply_pb2.ApplyRequest,
+            namespace=request.namespace,
+            application=application_of(version),
+            jobs=request.tasks.jobs,
+            take_over=True,
+        )
+        if declared != task_versions.digest_of(version):
+            # A version with an invalid or forbidden schedule must not become the newest.
+            await self._rollout(apply(dry_run=True), context).run()
+            declare = DeclareTasks(namespace=request.namespace, session=request.session, version=version)
+            await self._gate.submit(command_pb2.Command(declare_tasks=declare), context)
+        planner = _Planner(request, version)
+        results = await self._rollout(apply(), context, planner.plan_all).run()
+        return SyncSchedulesResponse(results=results, orphans=planner.orphans, index=self._gate.response_index)
+
+
+def _checked_version(request: SyncSchedulesRequest) -> TaskVersion:
+    """Returns the version of the request's tasks, and fills in the namespaces of its jobs. Raises InvalidField."""
+    tasks = request.tasks
+    version = TaskVersion(
+        application=tasks.application,
+        application_is_derived=tasks.application_is_derived,
+        tasks=sorted({*tasks.names}),
+        packages=sorted({*tasks.packages}),
+    )
+    validate.check_queue(application_of(version), "application")
+    if len(tasks.jobs) > limits.SESSION_HANDLERS_MAX:
+        raise InvalidField(f"has more than {limits.SESSION_HANDLERS_MAX:,} schedules", field="jobs")
+    for number, job in enumerate(tasks.jobs):
+        if not recurs(job):
+            raise InvalidField("needs a cron or an interval", field=f"jobs[{number}].schedule")
+        job.namespace = job.namespace or request.namespace
+        series = job.cron if job.HasField("cron") else job.interval
+        is_finite = bool(job.max_runs) or series.HasField("end") or job.HasField("end_delay")
+        version.schedules.add(name=job.name, definition=keys.digest_key((canonical_bytes(job),)), is_finite=is_finite)
+    version.schedules.sort(key=lambda one: one.name)
+    if version.ByteSize() > COMMAND_MAX_BYTES:
+        raise InvalidField(f"make a log entry of more than {COMMAND_MAX_BYTES:,} bytes", field="names")
+    return version
+
+
+class _Planner:
+    """Plans the changes of one call. A change that has met a conflict is decided again, in the newer view."""
+
+    def __init__(self, request: SyncSchedulesRequest, version: TaskVersion) -> None:
+        self._request, self._digest = request, task_versions.digest_of(version)
+        self._schedules: dict[str, TaskSchedule] = {one.name: one for one in version.schedules}
+        self._decisions: dict[View, Decision] = {}
+        self.orphans: list[str] = []
+
+    def plan_all(self, apply: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
+        self.orphans = self._decide(ctx).orphans
+        resources = [
+            Resource(
+                f"jobs[{number}]", (RESOURCE_KIND_JOB, apply.namespace, job.name), self._plan_job, job, stages.JOBS
+            )
+            for number, job in enumerate(apply.jobs)
+            if self._applies(job, ctx)
+        ]
+        resources += [
+            Resource("", (RESOURCE_KIND_JOB, apply.namespace, name), self._plan_removal, declared, stages.PRUNES)
+            for name, declared in self._decide(ctx).obsolete.items()
+        ]
+        return [(one, one.plan(ctx)) for one in resources]
+
+    def _decide(self, ctx: PlanContext) -> Decision:
+        if ctx.view not in self._decisions:
+            decision = Decision(ctx.view, self._request.namespace, self._digest, at_once=not self._request.session)
+            self._decisions = {ctx.view: decision}
+        return self._decisions[ctx.view]
+
+    def _applies(self, job: job_pb2.Job, ctx: PlanContext) -> bool:
+        return self._decide(ctx).applies(self._schedules[job.name], is_starting=self._request.is_starting)
+
+    def _plan_job(self, job: job_pb2.Job, ctx: PlanContext) -> Plan:
+        if not self._applies(job, ctx):
+            return Plan(ctx, RESOURCE_KIND_JOB, job.namespace, job.name)
+        plan, definition = plan_job(job, ctx), self._schedules[job.name].definition
+        if plan.declared.task_definition != definition and not plan.writes:
+            plan.writes = True
+            plan.finish(ctx)
+        plan.declared.task_definition, plan.change.task_revision = definition, self._decide(ctx).revision
+        if plan.result.outcome == apply_pb2.ENSURE_OUTCOME_REVIVED:
+            _keep_pause(plan, ctx)
+        return plan
+
+    def _plan_removal(self, listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:
+        if (declared := self._decide(ctx).obsolete.get(listed.name)) is None:
+            return Plan(ctx, RESOURCE_KIND_JOB, listed.namespace, listed.name)
+        plan = plan_prune(declared, replace(ctx, owner=declared.owner))
+        plan.change.task_revision = self._decide(ctx).revision
+        return plan
+
+
+def _keep_pause(plan: Plan, ctx: PlanContext) -> None:
+    """Pauses the new job if, by the audit trail, the job that it follows was cancelled while paused."""
+    if record := audit.last_pause(ctx.view, plan.declared.id, keys.MAX_MS - 1):
+        plan.change.pauses.add(note=next((one.after for one in record.changes if one.field == "note"), ""))
+        plan.result.paused = True

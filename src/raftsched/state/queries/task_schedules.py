@@ -1,0 +1,170 @@
+"""Decides which task schedules are live, from the versions that workers' sessions have declared.
+
+A *version* is the tasks and schedules of one worker's code. It is *live* while a session has it, and for `GRACE_MS`
+longer. Versions are ordered by when the cluster first saw them.
+
+1. The newest live version that has a schedule defines its job.
+2. A schedule that no live version has is removed by a running version of its application, unless it is paused.
+
+The decision depends only on the replicated state. api/apply/task_schedules.py carries it out within a call of the
+worker concerned, and with that worker's rights. So nothing changes while no worker runs.
+"""
+
+from functools import cached_property
+
+from raftsched.internal.v1.command_pb2 import Declaration
+from raftsched.internal.v1.task_versions_pb2 import TaskSchedule, TaskVersion
+from raftsched.state.queries.cluster import list_workers
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.jobs import declared_keys, job_table, task_versions
+from raftsched.store.jobs.declarations import get_declaration, owned_keys
+from raftsched.store.meta import meta_keys
+from raftsched.store.queues.handler_rows import HandlersRow
+from raftsched.v1 import apply_pb2
+
+# Long enough for a worker to restart, or to replace a lost session.
+GRACE_MS = 15_000
+# The application that owns the schedules of all workers without a chosen name. The others use "tasks.NAME".
+UNNAMED = "tasks"
+
+
+def application_of(version: TaskVersion) -> str:
+    """Returns the application, in the sense of an Apply request, that owns the version's jobs."""
+    return f"{UNNAMED}.{version.application}" if version.application and not version.application_is_derived else UNNAMED
+
+
+def running_schedules(view: View, namespace: str) -> set[str]:
+    """Returns the names of the schedules that open sessions have declared."""
+    running = (use.digest for use in task_versions.of_namespace(view, namespace).uses if use.sessions)
+    return {one.name for digest in running for one in task_versions.get_version(view, namespace, digest).schedules}
+
+
+class Decision:
+    """What the workers of the version `digest` are to change, in one view of the state.
+
+    With `at_once`, no other version counts as live. That is for deployment scripts.
+    """
+
+    def __init__(self, view: View, namespace: str, digest: bytes, *, at_once: bool = False) -> None:
+        self._view, self._namespace, self._digest, self._at_once = view, namespace, digest, at_once
+        known = task_versions.of_namespace(view, namespace)
+        self.revision = known.revision
+        self._versions = {use.digest: task_versions.get_version(view, namespace, use.digest) for use in known.uses}
+        self.version = self._versions.get(digest, TaskVersion())
+        self._tasks = set(self.version.tasks)
+        self._owner, self._unnamed = f"{namespace}/{application_of(self.version)}", f"{namespace}/{UNNAMED}"
+        now_ms = view.state().now_ms
+
+        def is_recent(time_ms: int) -> bool:
+            # After a rewind of the clock, the time may be far in the future.
+            return abs(now_ms - time_ms) < GRACE_MS
+
+        # After an outage, workers return one by one. Until this version and the leader have both run for the grace
+        # period, the absence of another version therefore means nothing.
+        leader_ms = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LEADER_STARTED) or b"")
+        has_run = any(use.digest == digest and use.sessions and not is_recent(use.since_ms) for use in known.uses)
+        self._may_remove = at_once or (has_run and not is_recent(leader_ms))
+        live = [use.digest for use in known.uses if use.sessions or is_recent(use.since_ms) or not self._may_remove]
+        # The newest live version that has each schedule.
+        self._newest = {one.name: digest for one in self.version.schedules}
+        if not at_once:
+            self._newest = {one.name: each for each in live for one in self._versions[each].schedules}
+
+    def applies(self, schedule: TaskSchedule, *, is_starting: bool = False) -> bool:
+        """Whether this version's definition of the schedule is to be applied now."""
+        if self._at_once:
+            return True
+        declared = get_declaration(self._view, self._key(schedule.name)) or Declaration()
+        state = self._state(declared)
+        if schedule.is_finite and not is_starting and state in (None, rows.JOB_COMPLETED):
+            # The schedule has reached its end, and retention may have removed its job.
+            return False
+        is_same = declared.task_definition == schedule.definition
+        if state in (None, rows.JOB_CANCELLED) or (is_same and is_starting):
+            return True
+        return self._newest.get(schedule.name) == self._digest and not (is_same and declared.owner == self._owner)
+
+    @cached_property
+    def obsolete(self) -> dict[str, Declaration]:
+        """The schedules to remove now, by name."""
+        return {one.name: one for one in self._unwanted if self._is_own(one)}
+
+    @property
+    def orphans(self) -> list[str]:
+        """The names of the unwanted schedules in this version's packages that may be another application's."""
+        return [one.name for one in self._unwanted if self._in_packages(one.name) and not self._is_own(one)]
+
+    @cached_property
+    def _unwanted(self) -> list[Declaration]:
+        """The unpaused schedules that no live version has, among those that could be this application's."""
+        if not self._may_remove:
+            return []
+        candidates = {key for owner in (self._owner, self._unnamed) for key in owned_keys(self._view, owner)}
+        candidates.update(map(self._key, self._related - self._newest.keys()))
+        found = (get_declaration(self._view, key) for key in candidates)
+        unwanted = [one for one in found if one is not None and self._is_unwanted(one)]
+        return sorted(unwanted, key=lambda one: one.name)
+
+    def _is_unwanted(self, declared: Declaration) -> bool:
+        if declared.name in self._newest or declared.kind != apply_pb2.RESOURCE_KIND_JOB:
+            return False
+        is_schedule = f"{declared.owner}.".startswith(f"{self._unnamed}.")
+        job = get_job(self._view, declared.id) if is_schedule else None
+        if job is None or job.row.state not in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS):
+            return False
+        return self._at_once or not self._may_be_undeclared(declared, job)
+
+    def _may_be_undeclared(self, declared: Declaration, job: JobRecord) -> bool:
+        """Whether a worker that has declared nothing, such as one of 0.4.0, may have the schedule.
+
+        A worker that accepts any handler counts only for a job that an earlier release has written. Otherwise a
+        general-purpose worker would keep every schedule of its queues.
+        """
+        handlers, queues = self._undeclared
+        return job.profile.handler in handlers or (not declared.task_definition and job.profile.queue in queues)
+
+    @cached_property
+    def _undeclared(self) -> tuple[set[str], set[str]]:
+        """The handlers of the workers that have declared nothing, and the queues of those that accept any handler."""
+        view, handlers, queues = self._view, set[str](), set[str]()
+        for worker in list_workers(view):
+            session = worker.session
+            if not task_versions.of_session(view, session) and task_versions.may_declare(
+                view, session, self._namespace
+            ):
+                row = view.get(view.tables.session_handlers, keys.pack_id(session))
+                if row is None or (named := HandlersRow.unpack(row).handlers).all_but:
+                    queues.update(worker.row.queues)
+                else:
+                    handlers |= named.names
+        return handlers, queues
+
+    def _is_own(self, declared: Declaration) -> bool:
+        """Whether the schedule is this application's. Unless both have a chosen name, the tasks must show that."""
+        if self._unnamed not in (self._owner, declared.owner):
+            return declared.owner == self._owner
+        # Neither a common task nor a common package suffices alone: two applications may import the same library's
+        # tasks, or live in the same package.
+        return declared.name in self._tasks or (declared.name in self._related and self._in_packages(declared.name))
+
+    @cached_property
+    def _related(self) -> set[str]:
+        """The schedules of the known versions that have a task in common with this one, if either has a name."""
+        return {
+            schedule.name
+            for other in self._versions.values()
+            if (other.application or self.version.application) and not self._tasks.isdisjoint(other.tasks)
+            for schedule in other.schedules
+        }
+
+    def _in_packages(self, name: str) -> bool:
+        return any(name.startswith(f"{one}.") if one else "." not in name for one in self.version.packages)
+
+    def _key(self, name: str) -> bytes:
+        return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, self._namespace, name)
+
+    def _state(self, declared: Declaration) -> int | None:
+        found = job_table.get_many(self._view, [keys.pack_id(declared.id)]) if declared.id else ()
+        return next((job_row[rows.JOB_STATE] for _, job_row in found), None)
