@@ -178,6 +178,8 @@ class Context:
         the same children, and `jobs` is not read. Each spawn of a handler therefore needs its own key.
 
         Raises InvalidField, for example for a job with a name, a recurring schedule or dependencies.
+
+        While the cluster's disks are nearly full, a new spawn snoozes the execution for 30 seconds.
         """
         calls = BlockingCalls(self._calls)
         return calls.wait(self._family().spawn(calls, jobs, key))
@@ -201,6 +203,10 @@ class Context:
 
         **The code before a wait runs again.** A wait that is not over leaves the handler, by raising Suspended, and
         frees its slot. Afterwards the handler starts from its beginning, and this call returns. See `step`.
+
+        The timeout is decided when the handler reaches the wait again, so a signal or a child's end that comes before
+        then still counts. A timeout of zero never suspends. After a timeout, a failed child still fails the parent,
+        unless the handler cancels the spawn.
 
         Args:
             timeout: Raises WaitTimeout this long after the wait began, as a timedelta or in seconds. The children keep

@@ -134,6 +134,8 @@ class SyncClient:
 
     A client that was created before a fork works in both processes, as long as no client or worker was connected at the
     time of the fork. Otherwise calls in the child raise ForkedWhileOpen.
+
+    After the last client has closed, a fork waits for gRPC's threads to exit, for at most 2 s.
     """
 
     def __init__(

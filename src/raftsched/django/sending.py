@@ -31,6 +31,9 @@ class TransactionSender:
 
     If RAFTSCHED["OUTBOX"] is set, the job goes through the outbox. Raises CannotCallHere inside a transaction whose end
     it could not observe.
+
+    A transaction's jobs are sent even if another on_commit callback raises, and a refused job does not affect the
+    others. Savepoints that the application's own SQL has made are not observed.
     """
 
     def send(self, outgoing: Outgoing) -> None:

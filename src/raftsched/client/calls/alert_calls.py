@@ -73,6 +73,16 @@ class AlertCalls(ClientPart):
         `job`, `labels`, `queue` and `handler` select the jobs to watch. By default the rule watches the whole
         namespace.
 
+        The checks of a rule are bounded:
+
+        * The scan after an election or a change of the rule misses a stuck run behind 16 finished runs in a row.
+        * For a workflow's step, at most 64 direct or indirect upstreams are checked for a late start.
+        * When an alert's dead letter is replayed or discarded, the search for another one ends after 2,000 runs or 16
+          successes. The alert is then resolved.
+
+        A summary alert is resolved once the rule's earlier alerts are, the rule has stayed within its limits for two
+        minutes, and every dead letter that breaches it has an alert of its own.
+
         Args:
             job: A job's id or name.
             threshold: For STARTS_LATE, NEVER_STARTED, RUNS_TOO_LONG and SILENT: the time after which the alert is

@@ -26,6 +26,9 @@ class AuditCalls(ClientPart):
     ) -> AsyncIterator[AuditRecord]:
         """Lists the audit records, newest first. Pages are fetched as they are consumed.
 
+        A deleted job is found by name only if some record is about that job alone. A search by job omits the sends that
+        were merged into it by a job key; their records name the job under `merged_into`.
+
         Args:
             job: A job's id or name. The job may have been deleted.
             namespace: Default: the client's namespace if `job` is a name, and otherwise all namespaces.

@@ -49,6 +49,10 @@ class BulkCalls(ClientPart):
     ) -> BulkAction:
         """Starts an action on all existing items that match, and returns immediately. The cluster does the work.
 
+        CANCEL_JOBS also selects a COMPLETED job with unlimited overlap and more than 1,000 executions, because it does
+        not search that many for an unfinished one. In CANCEL_EXECUTIONS, `since` and `until` match a due run without an
+        execution by its due time, or by its job's creation if that is later.
+
         Args:
             kind: The action.
             all: Must be True if `where` has no condition other than a namespace, as a guard against mistakes.

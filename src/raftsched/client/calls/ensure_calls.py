@@ -99,6 +99,14 @@ class EnsureCalls(ClientPart):
         The index in an error's `field` counts resources of one kind, as in "jobs[3].queue". If the call is interrupted,
         repeat it.
 
+        `depends_on` may name a deleted job only if the downstream already depends on it. A one-off that retention has
+        removed counts with the outcome that it had, or as skipped if it was a workflow's step. One call can move a job
+        name to a step of another workflow, but a swap takes two calls.
+
+        A prune also covers the job's predecessors that are still retiring. It cancels waiting executions beyond a job's
+        newest 1,000 in the background, so a worker may still start those. If two pruned workflows have each taken over
+        a job from the other, one queued tick may start.
+
         Args:
             application: The name to record as the owner of these resources. Default: owners do not change.
             dry_run: Reports the effects and changes nothing.

@@ -113,6 +113,9 @@ class ExecutionCalls(ClientPart):
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.
+
+        A replay has its job's current handler, queue, payload and content type, and the dead letter's other settings. A
+        payload that came from a trigger is kept.
         """
         key = convert.request_id(request_id)
         old = [*execution_ids]

@@ -39,6 +39,9 @@ class JobCalls(ClientPart):
 
         Raises JobRunning while one of its executions is running, JobFinished if nothing is left to cancel, and
         JobNotFound.
+
+        The call checks the job's newest 1,000 executions, so it accepts a COMPLETED job that has more. Older executions
+        never start, and are cancelled in the background. One that a worker already has may finish, but is not retried.
         """
         request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
@@ -101,6 +104,9 @@ class JobCalls(ClientPart):
 
         With the `etag` of a Job that was read earlier, the call raises EtagMismatch if the job has changed since. It
         also raises InvalidField, NameTaken, JobStateForbids and JobNotFound.
+
+        Only the job's newest 1,000 executions keep the old payload. An older one makes its next attempt with the new
+        payload. `cron` replaces only the first of several expressions; the others are in `more_crons`.
         """
         warn_about_retry_zeros(changes.get("retry"), depth=1)
         with within("job"):

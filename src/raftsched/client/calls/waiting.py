@@ -51,6 +51,9 @@ class WaitCalls(ClientPart):
         Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
         is a TimeoutError, after `timeout`; the job itself continues. Raises JobNotFound.
 
+        The wait is a long poll, which continues on another node if its node fails. A node that hangs delays the result
+        by up to 23 s. A node serves 10,000 waiting calls with 200,000 ids; beyond that, the client polls every second.
+
         Args:
             job: A job, its id or name, or the result of `trigger`. For a recurring job, the call waits for its newest
                 execution, or for its first if it has not run yet.

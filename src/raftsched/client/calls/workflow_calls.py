@@ -112,7 +112,10 @@ class WorkflowCalls(ClientPart):
     def workflow_runs(
         self, workflow: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[WorkflowRun]:
-        """Lists a workflow's runs, newest first. Raises WorkflowNotFound."""
+        """Lists a workflow's runs, newest first. Raises WorkflowNotFound.
+
+        A name covers the last 50 workflows that had it.
+        """
         request = build(
             workflow_pb2.ListWorkflowRunsRequest, **key_fields(workflow, self.namespace), page_size=page_size
         )
