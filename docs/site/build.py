@@ -44,6 +44,21 @@ def navigation_of(index: str, more_references: Navigation) -> Navigation:
     return tabs
 
 
+def qualify_api_titles(search_index: Path) -> None:
+    """Gives the APIs' search results full names, such as `raftsched.client.Client.retry` instead of `retry`.
+
+    Zensical has no weights for pages. It ranks a title by how early the word appears in it, so guides then come first.
+    """
+    index = json.loads(search_index.read_bytes())
+    for section in index["items"]:
+        page, _, anchor = section["location"].partition("#")
+        if anchor and page.startswith("reference/python/"):
+            section["title"] = anchor
+        elif anchor and page == "reference/rest/schemas.html":
+            section["title"] = f"REST schema {section['title']}"
+    search_index.write_text(json.dumps(index))
+
+
 def build(directory: Path) -> int:
     """Returns Zensical's exit code, which is not 0 if a link is broken."""
     contents = with_linked_files(INDEX)
@@ -53,8 +68,9 @@ def build(directory: Path) -> int:
         contents |= pages
         references.append({title: [{text.partition("\n")[0].removeprefix("# "): path} for path, text in pages.items()]})
 
-    if (directory / "pages").exists():
-        shutil.rmtree(directory / "pages")
+    for stale in filter(Path.exists, [directory / "pages", directory / "source"]):
+        shutil.rmtree(stale)
+    python_api.copy_source(directory / "source")
     for name, content in contents.items():
         path = directory / "pages" / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -62,8 +78,12 @@ def build(directory: Path) -> int:
     navigation = navigation_of(INDEX.read_text(encoding="utf-8"), references)
     (directory / "mkdocs.yml").write_text(f"{(HERE / 'site.yml').read_text()}\nnav: {json.dumps(navigation)}\n")
     shutil.copy(HERE / "python_docstrings.py", directory)
+    shutil.copy(HERE / "site.css", directory / "pages")
     command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean"]
-    return subprocess.run(command, cwd=directory, check=False).returncode
+    exit_code = subprocess.run(command, cwd=directory, check=False).returncode
+    if exit_code == 0:
+        qualify_api_titles(directory / "site" / "search.json")
+    return exit_code
 
 
 if __name__ == "__main__":

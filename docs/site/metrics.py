@@ -72,9 +72,9 @@ def _rows(families: Iterable[Metric]) -> list[str]:
             name = f"{family.name}_total" if family.type == "counter" else family.name
             # prometheus_client has no public way to get the labels of a family without samples.
             labels = ", ".join(f"`{label}`" for label in vars(family)["_labelnames"])
-            rows.append(f"| `{name}` | {family.type} | {labels} | {family.documentation} |")
+            rows.append(f"| `{name}`<br>{family.type}{labels and f' by {labels}'} | {family.documentation} |")
     return rows
 
 
 def _table(rows: Iterable[str]) -> str:
-    return "\n".join(["| Metric | Type | Labels | Meaning |", "|---|---|---|---|", *rows])
+    return "\n".join(["| Metric, type and labels | Meaning |", "|---|---|", *rows])

@@ -1,6 +1,7 @@
 """Generates the reference of node settings from the keys that a node reads and the options of `raftsched node`."""
 
 import re
+from collections.abc import Sequence
 from itertools import groupby
 
 import click
@@ -15,7 +16,7 @@ A node reads its settings from the TOML file that `--config` names, from environ
 option overrides a variable, and a variable overrides the file. [Installing](../operating/install.md#settings) shows
 how to write them.
 """
-_TABLE_HEAD = "| Key | Variable | Option | Default | Meaning |\n|---|---|---|---|---|"
+_TABLE_HEAD = "| Key, variable and option | Meaning |\n|---|---|"
 # The options whose parameter is not named after its key.
 _PARAMETERS = {
     "session_ttl": "session_ttl_ms",
@@ -30,11 +31,15 @@ def page() -> str:
     lines = [_INTRODUCTION]
     for table, members in groupby(settings, key=lambda one: ".".join(one[0][:-1])):
         lines += [f"## `[{table}]`\n" if table else "## Top level\n", _TABLE_HEAD]
-        lines += [
-            f"| `{keys[-1]}` | `{variable}` | {' | '.join(_cells('.'.join(keys)))} |" for keys, variable in members
-        ]
+        lines += [_row(keys, variable) for keys, variable in members]
         lines.append("")
     return "\n".join(lines)
+
+
+def _row(keys: Sequence[str], variable: str) -> str:
+    option, default, meaning = _cells(".".join(keys))
+    names = "<br>".join(filter(None, [f"**`{keys[-1]}`**", f"`{variable}`", option]))
+    return f"| {names} | {meaning}{default and f' Default: {default}.'} |"
 
 
 def _cells(key: str) -> tuple[str, str, str]:

@@ -1,4 +1,7 @@
-"""A Griffe extension that turns the SDK's plain-text docstrings and field comments into Markdown."""
+"""A Griffe extension that turns the SDK's plain-text docstrings and field comments into Markdown.
+
+It leaves out every member whose docstring or comment begins with "Internal".
+"""
 
 import gc
 import re
@@ -15,6 +18,10 @@ _ENTRY_LIST = re.compile(r"^(\S.*:)\n((?: {4}[\w*, ]+: .*\n?(?: {8}.*\n?)*)+)", 
 _ENTRY = re.compile(r"^ {4}([\w*][\w*, ]*): ", re.MULTILINE)
 # The value of a SyncClient method, such as `_blocking(Client.create)`.
 _WRAPPER = re.compile(r"_\w+\((Client\.\w+)\)")
+# Users get instances of these classes, and never call their constructors.
+_MADE_BY_THE_SDK = ("Context", "Sent", "Task")
+# The labels of the attributes that are documented like methods.
+_OWN_SECTION = {"property", "wrapper"}
 
 
 class MarkdownDocstrings(griffe.Extension):
@@ -24,8 +31,38 @@ class MarkdownDocstrings(griffe.Extension):
         elif isinstance(obj, griffe.Attribute) and (wrapped := _WRAPPER.fullmatch(str(obj.value))):
             link = f"[`{wrapped[1]}`][raftsched.client.{wrapped[1]}]"
             obj.value, obj.docstring = None, griffe.Docstring(f"The blocking form of {link}.", parent=obj)
+            obj.labels.add("wrapper")
         elif obj.is_attribute and (comment := _comment_of(obj)):
             obj.docstring = griffe.Docstring(comment, parent=obj)
+
+    def on_class(self, *, cls: griffe.Class, **_others: Any) -> None:
+        """Drops internals, and lists fields and enum values in the class's docstring instead of in a section each."""
+        cls.bases = [base for base in cls.bases if not str(base).startswith("_")]
+        bullets = []
+        for name, member in list(cls.members.items()):
+            text = member.docstring.value if member.docstring else ""
+            if text.startswith("Internal") or (name == "__init__" and cls.name in _MADE_BY_THE_SDK):
+                cls.del_member(name)
+            elif isinstance(member, griffe.Attribute) and not (name.startswith("_") or member.labels & _OWN_SECTION):
+                if member.value and "class-attribute" not in member.labels:
+                    # The constructor sets it, and subclasses inherit its section. The assigned expression is internal.
+                    member.value = None
+                    continue
+                cls.del_member(name)
+                # A dataclass's signature already shows its fields.
+                if text or "dataclass" not in cls.labels:
+                    bullets.append(_bullet(member, text))
+        if bullets:
+            introduction = cls.docstring.value if cls.docstring else ""
+            cls.docstring = griffe.Docstring("\n".join([introduction, "\nAttributes:\n", *bullets]), parent=cls)
+
+
+def _bullet(attribute: griffe.Attribute, text: str) -> str:
+    declaration = f"{attribute.name}: {attribute.annotation}" if attribute.annotation else attribute.name
+    # An enum's value only repeats its name.
+    if attribute.value and not attribute.name.isupper():
+        declaration += f" = {attribute.value}"
+    return f"* `{declaration}` {' '.join(text.split())}"
 
 
 def _as_bullets(entries: re.Match[str]) -> str:

@@ -46,7 +46,9 @@ def _content(path: Path, linked: list[Path]) -> str | bytes:
     if path.is_dir():
         items = [f"* [{one.name}]({path.name}/{one.name})" for one in sorted(path.iterdir()) if one.is_file()]
         return heading + _with_site_links("\n".join(items), path, linked)
-    return f"{heading}````{path.suffix.removeprefix('.')}\n{path.read_text(encoding='utf-8')}\n````\n"
+    # Highlighting the benchmarks' long result files would slow the build.
+    language = "text" if path.suffix in (".json", ".jsonl") else path.suffix.removeprefix(".")
+    return f"{heading}````{language}\n{path.read_text(encoding='utf-8')}\n````\n"
 
 
 def _with_site_links(text: str, origin: Path, linked: list[Path]) -> str:

@@ -3,6 +3,7 @@ site_name: raftsched
 docs_dir: pages
 site_dir: site
 use_directory_urls: false
+extra_css: [site.css]
 
 validation:
   not_found: warn
@@ -10,7 +11,7 @@ validation:
 
 theme:
   font: false
-  features: [navigation.tabs, navigation.sections, navigation.top, search.highlight, content.code.copy]
+  features: [navigation.tabs, navigation.sections, navigation.prune, navigation.top, search.highlight, content.code.copy]
   palette:
     - { media: "(prefers-color-scheme: light)", scheme: default }
     - { media: "(prefers-color-scheme: dark)", scheme: slate }
@@ -20,26 +21,24 @@ markdown_extensions:
   - toc:
       permalink: true
       toc_depth: 3
-  - pymdownx.superfences:
-      custom_fences:
-        - { name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format "" }
+  - pymdownx.superfences
 
 plugins:
   - search
   - mkdocstrings:
       handlers:
         python:
+          paths: [source]
           options:
             extensions: [python_docstrings.py]
             docstring_style: null
             filters: ["!^_"]
             heading_level: 2
-            inherited_members: true
             line_length: 100
             members_order: source
             merge_init_into_class: true
             separate_signature: true
-            show_bases: false
+            show_bases: true
             show_if_no_docstring: true
             show_labels: false
             show_root_full_path: false

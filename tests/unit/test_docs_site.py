@@ -12,7 +12,7 @@ from raftsched import client
 from raftsched.api.http.routes import ROUTES
 from raftsched.cli.node.setting_help import SETTINGS_WITHOUT_OPTION
 from raftsched.cli.node.settings import VARIABLES, node_config, read_settings_file
-from tests.unit.pages import ROOT
+from tests.unit.pages import ROOT, code_blocks
 
 
 def run_python(*arguments: object) -> None:
@@ -26,9 +26,26 @@ def test_the_site_builds_strictly_and_its_search_covers_every_reference(tmp_path
     anchors = {section["location"].partition("#")[2] for section in sections}
     titles = {section["title"].removeprefix("<code>").removesuffix("</code>") for section in sections}
     assert {f"raftsched.client.{name}" for name in client.__all__} <= anchors
-    assert {"raftsched.client.Client.create", "raftsched.client.JobSpec.concurrency_key"} <= anchors
+    assert {
+        "raftsched.client.Client.create",
+        "raftsched.client.Worker.task",
+        "raftsched.client.Worker.sender",
+    } <= anchors
     assert {f"{route.verb} {route.path}" for route in ROUTES} <= titles
     assert {"raftsched token create", "Node settings", "Metrics reference", "Architecture"} <= titles
+
+    texts = {section["title"]: section["text"] for section in sections}
+    assert "concurrency_key" in texts["raftsched.client.JobSpec"]
+    assert "retryable" not in texts["raftsched.client.JobNotFound"]
+    assert [title for title, text in texts.items() if "Internal to" in text] == []
+    # The search ranks first the titles that begin with the word.
+    best = {one["location"].partition("#")[0] for one in sections if one["title"].lower().startswith("retry")}
+    assert "handlers.html" in best, 'docs/handlers.md needs a heading that begins with "Retry"'
+    assert not any(page.startswith("reference/") for page in best)
+
+
+def test_the_home_page_shows_the_first_job_of_the_readme() -> None:
+    assert code_blocks(ROOT / "docs" / "README.md", "python") == code_blocks(ROOT / "README.md", "python")[:1]
 
 
 def test_the_committed_references_match_the_source(tmp_path: Path) -> None:
