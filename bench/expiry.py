@@ -61,7 +61,7 @@ class Leader(Bench):
         self.start_measuring()
         expiry_ms = self.now_ms + expires_in_ms
         while self._removed() < count:
-            if (wait_s := loop.step(self.monotonic())) is not None:
+            if (wait_s := loop.poll(self.monotonic())) is not None:
                 self.now_ms += max(1, round(wait_s * 1_000))
         seconds, spent = (self.now_ms - expiry_ms) / 1_000, self.spent()
         costs = {"commands": spent["commands"], "cpu_ms": round(self.total_s * 1_000, 1), "longest_ms": spent["ms"]}

@@ -170,11 +170,11 @@ def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
     with closing(Store(directory)) as store:
         context = ApplyContext(store, NODE)
         taken = context.due.take(range(keys.SHARDS), keys.MAX_MS, len(job_ids))
-        job_keys = sorted(arrays.as_keys(taken.jobs))
-        assert b"".join(job_keys) == id_columns.pack_ids(job_ids), "these are not the earliest jobs"
+        packed_jobs = sorted(arrays.as_keys(taken.jobs))
+        assert b"".join(packed_jobs) == id_columns.pack_ids(job_ids), "these are not the earliest jobs"
         context.due.put_jobs(job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
-        for at in range(0, len(job_keys), BATCH):
-            some = job_keys[at : at + BATCH]
+        for at in range(0, len(packed_jobs), BATCH):
+            some = packed_jobs[at : at + BATCH]
             job_rows = job_table.get_all(context.writer, some)
             job_table.put_heads(
                 context.writer, some, [rows.changed_job(job_row, scheduled_for_ms=due_ms) for job_row in job_rows]

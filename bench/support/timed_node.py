@@ -1,8 +1,8 @@
-"""Runs a node, and records the CPU time of its core thread's slowest step.
+"""Runs a node, and records the CPU time of its core thread's slowest poll.
 
     python -m bench.support.timed_node FILE node OPTIONS
 
-Each new maximum is appended to FILE, in milliseconds. A step includes its commit and any garbage collection.
+Each new maximum is appended to FILE, in milliseconds. A poll includes its commit and any garbage collection.
 """
 
 import sys
@@ -14,19 +14,19 @@ from raftsched.node.engine import Engine
 
 
 def main() -> None:
-    path, step, longest_s = Path(sys.argv.pop(1)), Engine.step, 0.0
+    path, poll, longest_s = Path(sys.argv.pop(1)), Engine.poll, 0.0
 
-    def timed_step(self: Engine) -> float:
+    def timed_poll(self: Engine) -> float:
         nonlocal longest_s
         began_s = time.thread_time()
-        wait_s = step(self)
+        wait_s = poll(self)
         if (used_s := time.thread_time() - began_s) > longest_s:
             longest_s = used_s
             with path.open("a") as file:
                 print(round(used_s * 1_000, 1), file=file)
         return wait_s
 
-    Engine.step = timed_step  # type: ignore[method-assign]
+    Engine.poll = timed_poll  # type: ignore[method-assign]
     run()
 
 

@@ -19,5 +19,5 @@ class SecuredCluster:
             assert done.exit_code == 0, done.output
 
     def tls(self, name: str = "program") -> dict[str, str]:
-        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}  # released name
+        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}
         return {f"RAFTSCHED_TLS_{kind}": str(self.certs / file) for kind, file in files.items()}

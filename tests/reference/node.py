@@ -53,10 +53,10 @@ SMALL_BACKLOGS = (
     (fire_ahead, "FULL", 3 * READY_ENOUGH),
     (fire_ahead, "CHUNK_ROWS", 2),
 )
-SMALL_STEPS = (
-    (bulk, "STEP_ITEMS", 1),
-    (bulk_loop, "STEP_ITEMS", 1),
-    (work_queue, "MAX_STEPS", 6),
+SMALL_SLICES = (
+    (bulk, "SLICE_ITEMS", 1),
+    (bulk_loop, "SLICE_ITEMS", 1),
+    (work_queue, "MAX_UNITS", 6),
     (instances, "INSTANCES_AT_ONCE", 1),
 )
 _MOST_ROUNDS = 5_000
@@ -129,17 +129,17 @@ class Node(LocalCore):
 
     def _step_bulk(self) -> bool:
         index = self.machine.applied_index
-        self._bulk.step(self._monotonic_s)
+        self._bulk.poll(self._monotonic_s)
         return self.machine.applied_index > index
 
     def _step_tick_tables(self) -> bool:
         index = self.machine.applied_index
-        self._ticks.step()
+        self._ticks.poll()
         return self.machine.applied_index > index
 
     def _step_fire(self) -> bool:
         index = self.machine.applied_index
-        return self._fire.step() == 0.0 or self.machine.applied_index > index
+        return self._fire.poll() == 0.0 or self.machine.applied_index > index
 
     def _propose(self, command: command_pb2.Command, _ops: int, on_result: Callable[[Result], None], **_: Any) -> None:
         on_result(self.apply(command))

@@ -77,7 +77,7 @@ def features_of(seed: int) -> frozenset[str]:
 def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     """Runs the seed's steps with these numbers. A difference between the cluster and the model ends the trial."""
     features, outcome, steps = features_of(seed), Outcome(seed), []
-    constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_STEPS * ("small steps" in features)
+    constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_SLICES * ("small steps" in features)
     namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
 
     def note(rule: int, text: str) -> None:

@@ -25,7 +25,7 @@ INTERNAL_RENAMES = {
     r"\bhold_jobs\b": "suppress_jobs",
     r"\bheld_workflow\b": "suppressed_workflow",
     r"\bholds_level\b": "pins_level",
-    r"\bbool damaged\b": "bool corrupt",  # released name
+    r"\bbool damaged\b": "bool corrupt",
     r"\blittle_room\b": "low_space_bytes",
 }
 

@@ -133,7 +133,7 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(
     expected = f"has format {format_of_level(HIGHEST)}" if release == FIRST else f"install raftsched {needed} or later"
     refusal = refusal_to_start(cluster, 3)
     assert expected in refusal
-    reassurance = "this is no damage" if release == FIRST else "the folder is not damaged"  # released name
+    reassurance = "this is no damage" if release == FIRST else "the folder is not damaged"
     assert ("the directory is not corrupt" if release.has("0.4.0") else reassurance) in refusal
 
     cluster.empty_data_dir(3)

@@ -12,7 +12,7 @@ import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.state.rules.dependencies import one_off_successes
-from raftsched.store.due import spans
+from raftsched.store.due import ranges
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
 from tests.sim.faults import upgrades
@@ -64,7 +64,7 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
         missed.add(name)
         monkeypatch.setattr(owner, name, watched)
 
-    expect(spans, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
+    expect(ranges, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
     expect(one_off_successes, "spawn_downstreams", lambda _context, met: len(met) > 1)
     expect(FireAhead, "_pick", lambda ahead, scanned: ahead._dominant.intersection(scanned.lanes))

@@ -1,4 +1,4 @@
-"""Lists the words that the project does not use, each with the field's usual term, and finds them in a file."""
+"""Lists coined words that the project does not use, each with the field's usual term, and finds them in a file."""
 
 import re
 from collections.abc import Iterator
@@ -12,49 +12,13 @@ RETIRED = {
     "census": "stored counts",
     "tall(y|ies|ied)": "counter",
     "(un)?park(s|ed|ing)?": "throttle",
-    "deals?|dealt|dealing": "allocate",
     "starved": "awaiting ticks",
-    "neighbour(s|ing)?": "consecutive ids, adjacent",
-    "(un)?settl(e|es|ed|ing)": "acknowledge, finish, resolve",
-    "owe[sd]?": "pending",
-    "tells?|telling|(un)?told": "notify, report, distinguish",
-    "hears?|hearing|(un)?heard": "receive",
-    "news": "event",
-    "(un)?answer(s|ed|ing)?": "response, respond",
-    "under way": "in flight, in progress",
-    "anew": "again",
-    "for good": "permanently",
-    "puts? off": "snooze, defer",
-    "(gives?|gave|given|giving) back": "release",
-    "(go|goes|going|went) on": "continue, resume",
-    "founding|founded|founders?": "bootstrap",
-    "(un)?damage[sd]?": "corruption",
-    "folders?": "directory",
-    "doors?": "interface, listener",
-    "proofs?": "authentication",
-    "authorit(y|ies)": "CA",
     "courier": "delivery loop",
     "lookout": "watchdog",
-    "patience": "timeout",
-    "planted": "mutant",
-    "intentions?": "operation",
 }
-# These keep their spelling. The patterns match the text as it is written.
-KEPT = (
-    # Names in the released API and SDKs.
-    r"CancelAnswer|cancel_?[aA]nswer|NO_ANSWER|http\.NoAnswer|DAMAGED|REQUEST_UNDER_WAY",
-    r"CallerProof( proof)?|CALLER_PROOF|\.proof\b|\bproof[=:]",
-    # Released options, settings, keys and file names.
-    r"(?i:tls[-_]authority)|ALERTS_AUTHORITY|authority\.(pem|key)|[`\".]authority\b|\bauthority( =|=|: )",
-    r'APPLICATION_FOLDER|"folder"|damaged(-|\.txt)',
-    # Terms and names of other projects.
-    r"[cC]ertificate[ -]authorit|AuthorityKeyIdentifier|(default|raw)_authority|:authority|\.tell\(|allSettled",
-    r"getDefaultAuthority",
-    # Any other line of code, if it ends in this comment.
-    r"^.*(#|//) released name.*",
-)
 
-_KEPT = re.compile("|".join(KEPT), re.MULTILINE)
+# A stored or public name keeps its spelling, in a line of code that ends in this comment.
+_KEPT = re.compile(r"^.*(#|//) released name.*", re.MULTILINE)
 _PATTERN = re.compile(rf"\b(?:{'|'.join(RETIRED)})\b")
 _WORD_BOUNDARY = re.compile(r"_|(?<=[a-z])(?=[A-Z])")
 

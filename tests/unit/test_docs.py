@@ -98,9 +98,9 @@ def test_pages_are_wrapped() -> None:
         ("def wake_crews(): ...", ["crews"]),
         ("class FirePump: ...", ["pump"]),
         ("MOST_HEIRS = 3", ["heirs"]),
-        ("Their answers were ideal.", ["answers"]),
-        ("message CancelAnswer {", []),
-        ('"damaged": True,  # released name', []),
+        ("Their answers were ideal.", []),
+        ("Their screws sparkle.", []),
+        ('"census": True,  # released name', []),
     ],
 )
 def test_retired_words_are_noticed_in_prose_and_identifiers(text: str, found: list[str]) -> None:

@@ -11,7 +11,7 @@ import { readNamedFile, type Warn } from "./token.js";
 
 /** The contents of PEM files. `authority` is the CA certificate; without it, the system's CAs are trusted. */
 export interface Tls {
-  authority?: Buffer; // released name
+  authority?: Buffer;
   certificate?: Buffer;
   key?: Buffer;
 }

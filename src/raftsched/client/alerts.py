@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.fields import enum_value, span_value
+from raftsched.client.messages.fields import duration_value, enum_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2, execution_pb2
@@ -223,7 +223,7 @@ def rule_value(message: alert_pb2.AlertRule) -> AlertRule:
         message,
         job=message.job_id or message.job_name or None,
         labels=dict(sorted(message.labels.items())),
-        threshold=span_value(message.threshold) or None,
+        threshold=duration_value(message.threshold) or None,
     )
 
 

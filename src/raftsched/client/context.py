@@ -14,7 +14,7 @@ from raftsched.client.children import Children
 from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
 from raftsched.client.messages.fields import enum_value
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.notes import Notes
 from raftsched.client.outcomes import Suspended
 from raftsched.client.progress import Progress, progress_report, progress_value
@@ -75,7 +75,7 @@ class Context:
     # Internal to the worker: the attempt's isolation scope and current scope in Sentry; see worker/sentry.py.
     sentry_scopes: tuple[Any, Any] | None = None
 
-    def __init__(self, block: Block, index: int, started_ms: int) -> None:
+    def __init__(self, block: LeaseBlock, index: int, started_ms: int) -> None:
         self._block = block
         self._index = index
         self.started_ms = started_ms
@@ -84,13 +84,13 @@ class Context:
         return f"<Context handler={self.handler} job={self.job_id} execution={self.execution_id} token={self.token}>"
 
     @property
-    def location(self) -> tuple[Block, int]:
+    def location(self) -> tuple[LeaseBlock, int]:
         """Internal to the worker: the lease block that contains the execution, and its index in that block."""
         return self._block, self._index
 
     @property
-    def _kind(self) -> worker_pb2.JobKind:
-        return self._block.kind(self._index)
+    def _settings(self) -> worker_pb2.JobKind:
+        return self._block.settings_of(self._index)
 
     @property
     def execution_id(self) -> int:
@@ -116,7 +116,7 @@ class Context:
     @property
     def max_attempts(self) -> int:
         """The total number of attempts that the job's retry policy allows."""
-        return self._kind.max_attempts
+        return self._settings.max_attempts
 
     @property
     def token(self) -> int:
@@ -354,7 +354,7 @@ class Context:
     @property
     def deadline(self) -> datetime | None:
         """The time at which the attempt times out, by this machine's clock; None without a run timeout."""
-        timeout_ms = self._kind.run_timeout_ms
+        timeout_ms = self._settings.run_timeout_ms
         return _EPOCH + timedelta(milliseconds=self._block.received_ms + timeout_ms) if timeout_ms else None
 
     @property
@@ -373,16 +373,16 @@ class Context:
 
     @property
     def namespace(self) -> str:
-        return self._kind.namespace
+        return self._settings.namespace
 
     @property
     def handler(self) -> str:
         """The job's handler name."""
-        return self._kind.handler
+        return self._settings.handler
 
     @property
     def queue(self) -> str:
-        return self._kind.queue
+        return self._settings.queue
 
     @property
     def tenant(self) -> str:
@@ -391,7 +391,7 @@ class Context:
     @property
     def content_type(self) -> str:
         """The media type of the payload; empty if the job has none."""
-        return self._kind.content_type
+        return self._settings.content_type
 
     @property
     def payload(self) -> bytes:
@@ -459,11 +459,11 @@ def current_context() -> Context:
     return context
 
 
-def log_fields(block: Block, index: int) -> dict[str, object]:
+def log_fields(block: LeaseBlock, index: int) -> dict[str, object]:
     """Returns the `extra` fields of every log record about an execution."""
     return {
         "execution": block.ids[index],
         "job": block.batch.job_ids[index],
-        "handler": block.kind(index).handler,
+        "handler": block.settings_of(index).handler,
         "token": block.token,
     }

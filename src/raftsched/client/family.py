@@ -203,8 +203,8 @@ def _checking() -> Iterator[None]:
         raise
 
 
-def _is_negative(span: object) -> bool:
-    seconds = span.total_seconds() if isinstance(span, timedelta) else span
+def _is_negative(duration: object) -> bool:
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     return isinstance(seconds, int | float) and seconds < 0
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal, Self
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.input_warnings import warn_about_retry_zeros
-from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.frozen import frozen
 
 
@@ -194,4 +194,4 @@ def _read_seconds(policy: object, *fields: str) -> None:
     for field in fields:
         if isinstance(value := getattr(policy, field), int | float):
             with suppress(InvalidField):
-                object.__setattr__(policy, field, as_span(value, field))
+                object.__setattr__(policy, field, as_duration(value, field))

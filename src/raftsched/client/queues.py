@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.fields import optional_time, span_value
+from raftsched.client.messages.fields import duration_value, optional_time
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import queue_pb2
 
@@ -75,13 +75,13 @@ def history_values(history: queue_pb2.GetQueueHistoryResponse) -> list[QueueHist
     return [
         QueueHistoryStep(
             start_time=step.start_time.ToDatetime(UTC),
-            length=span_value(history.step_length),
+            length=duration_value(history.step_length),
             succeeded=step.succeeded,
             failed=step.failed,
-            mean_wait=span_value(step.mean_wait) if step.HasField("mean_wait") else None,
-            longest_wait=span_value(step.longest_wait) if step.HasField("longest_wait") else None,
-            mean_duration=span_value(step.mean_duration) if step.HasField("mean_duration") else None,
-            longest_duration=span_value(step.longest_duration) if step.HasField("longest_duration") else None,
+            mean_wait=duration_value(step.mean_wait) if step.HasField("mean_wait") else None,
+            longest_wait=duration_value(step.longest_wait) if step.HasField("longest_wait") else None,
+            mean_duration=duration_value(step.mean_duration) if step.HasField("mean_duration") else None,
+            longest_duration=duration_value(step.longest_duration) if step.HasField("longest_duration") else None,
         )
         for step in history.steps
     ]

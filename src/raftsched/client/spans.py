@@ -64,13 +64,13 @@ class Spans:
 
 
 def _attributes(batch: worker_pb2.LeaseBatch) -> dict[str, str | int]:
-    kind = batch.kinds[0]
+    settings = batch.kinds[0]
     return {
         "messaging.system": "raftsched",
         "messaging.operation.type": "process",
-        "messaging.destination.name": kind.queue,
+        "messaging.destination.name": settings.queue,
         "messaging.message.id": str(batch.execution_ids[0]),
-        "raftsched.namespace": kind.namespace,
+        "raftsched.namespace": settings.namespace,
         "raftsched.job_id": str(batch.job_ids[0]),
         "raftsched.attempt": batch.attempts[0] if batch.attempts else 1,
         "raftsched.token": str(batch.token),

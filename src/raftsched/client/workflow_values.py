@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from raftsched.client.messages.convert import execution_value
 from raftsched.client.messages.decoding import from_message
-from raftsched.client.messages.fields import enum_value, span_value
+from raftsched.client.messages.fields import duration_value, enum_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import DependencyRule
 from raftsched.client.values import Execution, SkipReason
@@ -114,7 +114,7 @@ def workflow_value(workflow: workflow_pb2.Workflow) -> WorkflowInfo:
         workflow,
         cron=workflow.cron.expression or None,
         time_zone=workflow.cron.time_zone,
-        every=span_value(workflow.interval.every) or None,
+        every=duration_value(workflow.interval.every) or None,
         last_run=run_value(workflow.last_run) if workflow.HasField("last_run") else None,
     )
 

@@ -1,7 +1,7 @@
 """The background loops that turn time, workers' credit and API calls into Raft commands, and the worker streams.
 
 A loop only proposes; the state machine checks every command. A loop may therefore be late, repeat itself or die without
-harm. The loops run on the core thread, which calls their `step` methods. A worker's *credit* is the number of
+harm. The loops run on the core thread, which calls their `poll` methods. A worker's *credit* is the number of
 executions that it asks for.
 
 * When to fire due jobs: `fire_loop`, and `fire_ahead` during a backlog.

@@ -20,11 +20,11 @@ from collections.abc import Sequence
 from raftsched.dispatch.ports import Clock, MachineViews
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.lanes import FULL
-from raftsched.store.due import spans
+from raftsched.store.due import ranges
 
-# The most rows that one step scans, which takes about 10 ms.
-STEP_ROWS = 10_000
-# The most rows that one step picks.
+# The most rows that one slice scans, which takes about 10 ms.
+SLICE_ROWS = 10_000
+# The most rows that one slice picks.
 CHUNK_ROWS = 2_000
 # The least time from the start of one pass to the start of the next.
 PASS_EVERY_S = 0.1
@@ -63,7 +63,7 @@ class FireAhead:
         # The position of the next row to scan, which is the same for all shards. It is None between passes.
         self._position: bytes | None = None
         # Whether the latest read found nothing to pick. The scan is then probably inside a backlog, and its next read
-        # is as long as the step allows.
+        # is as long as the slice allows.
         self._is_skipping = False
         # The time at which the latest pass began, or None after a reset. A pass covers only the rows due by then.
         self._began_ms: int | None = None
@@ -98,7 +98,7 @@ class FireAhead:
         return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
     def scan(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
-        """Advances the scan by one bounded step, and returns the keys of the due rows to fire now.
+        """Advances the scan by one bounded slice, and returns the keys of the due rows to fire now.
 
         `fire_runs` is False while the ordinary Fire is idle because the workers have enough ready executions.
         """
@@ -111,8 +111,8 @@ class FireAhead:
             self._update_dominant_lanes(shards if fire_runs else (), now_ms)
             self._begin(now_ms)
         picked: list[bytes] = []
-        left = STEP_ROWS
-        # Each read seeks in every shard, so the step ends before its reads get small.
+        left = SLICE_ROWS
+        # Each read seeks in every shard, so the slice ends before its reads get small.
         while self._position and left > 0 and 2 * len(picked) <= CHUNK_ROWS:
             room = CHUNK_ROWS - len(picked)
             limit = left if self._is_skipping else room
@@ -121,7 +121,7 @@ class FireAhead:
             picked += found[:room]
             left -= limit
             self._restart_not_before_s += len(scanned.lanes) * REST_PER_ROW_S
-            self._position = found[room][spans.POSITION] if len(found) > room else scanned.following
+            self._position = found[room][ranges.POSITION] if len(found) > room else scanned.following
             self._is_skipping = not found
         return picked
 
@@ -163,7 +163,7 @@ class FireAhead:
         self._next_pass_s = self._clock.monotonic() + PASS_EVERY_S
         from_ms = max(0, self._began_ms - LOOK_BACK_MS) if self._began_ms is not None else 0
         self._began_ms = now_ms
-        self._position = spans.position_at(from_ms)
+        self._position = ranges.position_at(from_ms)
 
     def _pick(self, scanned: DueLanes) -> list[bytes]:
         lanes = set(scanned.lanes)

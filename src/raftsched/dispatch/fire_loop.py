@@ -80,7 +80,7 @@ class FireLoop:
         self._read_at_index = -1
         self._ahead = FireAhead(machine=machine, clock=clock)
 
-    def step(self) -> float | None:
+    def poll(self) -> float | None:
         """Proposes a Fire if one is due.
 
         Returns the seconds until the next call, or None to wait for an applied entry.

@@ -28,8 +28,8 @@ TICK_LIMIT = 1_000
 TICK_RETRY_S = 0.02
 # LeaderStarted is rejected if too many commands are waiting. It is then proposed again after this time.
 ANNOUNCE_AGAIN_S = 0.05
-# The shard assignment and the tick tables are reviewed by the first step that comes REVIEW_EVERY_S after the last
-# review. An idle node asks for a step after REVIEW_AT_LEAST_EVERY_S.
+# The shard assignment and the tick tables are reviewed by the first poll that comes REVIEW_EVERY_S after the last
+# review. An idle node asks for a poll after REVIEW_AT_LEAST_EVERY_S.
 REVIEW_EVERY_S = 0.5
 REVIEW_AT_LEAST_EVERY_S = 1.0
 NEVER_S = float("-inf")
@@ -41,7 +41,7 @@ class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
 
 
 class LeaderDuties:
-    """Call `lead` when this node wins an election, and then `step` for as long as it leads.
+    """Call `lead` when this node wins an election, and then `poll` for as long as it leads.
 
     It is used only on the core thread. Invariant: nothing else is proposed until this term's LeaderStarted is applied.
     """
@@ -77,7 +77,7 @@ class LeaderDuties:
         self._sweep = SweepLoop(machine=machine, submit=submit, clock=clock)
         # Whether an AssignShards is in flight.
         self._assigning = False
-        # When the shards and tick tables were last reviewed. NEVER_S makes the next step review them.
+        # When the shards and tick tables were last reviewed. NEVER_S makes the next poll review them.
         self._reviewed_s = NEVER_S
         # The earliest deadline, as of the applied index and the grace in `_read_at`.
         self._deadline_ms: int | None = None
@@ -105,7 +105,7 @@ class LeaderDuties:
 
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
-    def step(self, live_nodes: Mapping[int, int], grace_ms: int = 0) -> float | None:
+    def poll(self, live_nodes: Mapping[int, int], grace_ms: int = 0) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
@@ -119,18 +119,18 @@ class LeaderDuties:
             return None if self._announce_at_s is None else max(0.0, self._announce_at_s - now_s)
         if now_s - self._reviewed_s >= REVIEW_EVERY_S:
             self._reviewed_s = now_s
-            self._ticks.step()
+            self._ticks.poll()
             self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
             self._expire(now_s, grace_ms if self._machine.level >= levels.LEVEL_5 else 0),
-            self._reclaim.step(now_s),
-            self._sweep.step(now_s),
+            self._reclaim.poll(now_s),
+            self._sweep.poll(now_s),
         ]
         return min(wait for wait in waits if wait is not None)
 
     def review_now(self) -> None:
-        """Makes the next step review shards and schedules. Call it when nodes, workers or schedules have changed."""
+        """Makes the next poll review shards and schedules. Call it when nodes, workers or schedules have changed."""
         self._reviewed_s = NEVER_S
 
     def _expire(self, now_s: float, grace_ms: int) -> float | None:

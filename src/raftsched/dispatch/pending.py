@@ -108,7 +108,7 @@ class PendingTable:
         """Whether this process numbered the request, rather than this node before a restart."""
         return self._first_request <= request < self._next_request
 
-    def step(self, now_s: float) -> float | None:
+    def poll(self, now_s: float) -> float | None:
         """Retries commands without a result, and fails overdue ones.
 
         Returns the monotonic time of the next call, or None.

@@ -1,7 +1,7 @@
 """The leader's background loop for retention: proposes Reclaim, slowly enough not to delay other work.
 
-Each Reclaim is one *step*. From level 4 on, the expiry index says when something is due for removal, and the loop
-proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many steps, and slow
+Each Reclaim is one *slice*. From level 4 on, the expiry index says when something is due for removal, and the loop
+proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many slices, and slow
 down while they find nothing.
 
 Retention never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs
@@ -19,17 +19,17 @@ from raftsched.store.meta.meta_rows import StateRow
 
 logger = logging.getLogger(__name__)
 
-# The most rows that one step scans, so that it applies in a few milliseconds.
+# The most rows that one slice scans, so that it applies in a few milliseconds.
 LIMIT = 1_000
-# The pauses between two steps of a pass, after a step that removed rows and after one that did not.
+# The pauses between two slices of a pass, after a slice that removed rows and after one that did not.
 REMOVING_WAIT_S = 0.05
 SCANNING_WAIT_S = 0.25
-# Each step that removes more rows than this halves the pause, down to LEAST_WAIT_S, so that removal keeps up and the
+# Each slice that removes more rows than this halves the pause, down to LEAST_WAIT_S, so that removal keeps up and the
 # disk does not fill: ten thousand one-offs a second leave twenty thousand rows, counting their request ids. The
-# threshold is half of LIMIT, because a step also scans rows that it keeps.
+# threshold is half of LIMIT, because a slice also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
-# Steps also speed up when the oldest *check*, an item that the expiry index lists for examination, is overdue by more
+# Slices also speed up when the oldest *check*, an item that the expiry index lists for examination, is overdue by more
 # than this. A shorter lag is tolerated: a burst of executions adds a check for each job with `max_executions`, and
 # those checks should not compete with the burst.
 MOST_LAG_MS = 30_000
@@ -40,7 +40,7 @@ PASS_WAIT_S = 10.0
 # The pause after the loop has found that no Reclaim is due.
 IDLE_WAIT_S = 2.0
 LONGEST_PASS_WAIT_S = 320.0
-# The pause after a step that failed.
+# The pause after a slice that failed.
 FAILED_WAIT_S = 1.0
 
 
@@ -52,7 +52,7 @@ class ReclaimViews(MachineViews, Protocol):
 
 
 class ReclaimLoop:
-    """Paces the Reclaim commands, one in flight at a time. `LeaderDuties` calls `step` while this node leads."""
+    """Paces the Reclaim commands, one in flight at a time. `LeaderDuties` calls `poll` while this node leads."""
 
     def __init__(self, *, machine: ReclaimViews, submit: Submit, clock: Clock, settings: RetentionSettings) -> None:
         self._machine = machine
@@ -62,7 +62,7 @@ class ReclaimLoop:
         self._in_flight = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
-        # The current pause after a step that removed rows.
+        # The current pause after a slice that removed rows.
         self._removing_wait_s = REMOVING_WAIT_S
         # The current pause between two passes.
         self._pass_wait_s = PASS_WAIT_S
@@ -72,8 +72,8 @@ class ReclaimLoop:
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
         self._is_over_quota = False
 
-    def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is due.
+    def poll(self, now_s: float) -> float | None:
+        """Proposes the next slice if it is due.
 
         Returns the seconds until the next call, or None to wait for the result.
         """

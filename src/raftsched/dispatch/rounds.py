@@ -86,12 +86,12 @@ class Rounds:
         # When the last of the waiting creates times out.
         self._creates_deadline_s = -math.inf
         self._in_flight: list[_Round] = []
-        # When the latest round began, and when `step` last ran.
-        self._began_s = self._stepped_s = -math.inf
+        # When the latest round began, and when `poll` last ran.
+        self._began_s = self._polled_s = -math.inf
         # The bound on the gap that follows from the contents of the latest round.
         self._longest_gap_s = 0.0
         # Whether a worker's message, or one with only a heartbeat, must wake the core thread. If not, the thread will
-        # call `step` in time anyway. The event loop reads both.
+        # call `poll` in time anyway. The event loop reads both.
         self.wakes_for_work = self.wakes_for_heartbeats = True
 
     def add(self, proposal: Proposal, timeout_s: float = TIMEOUT_S) -> bool:
@@ -118,8 +118,8 @@ class Rounds:
         if operation != "create_many":
             self._reports_due_s = min(self._reports_due_s, self._clock.monotonic() + deferral_s)
         if not deferral_s:
-            # Unless it has woken the core thread, the command may have been in its inbox since the last step.
-            arrived_s = self._clock.monotonic() if self.wakes_for_work else self._stepped_s
+            # Unless it has woken the core thread, the command may have been in its inbox since the last poll.
+            arrived_s = self._clock.monotonic() if self.wakes_for_work else self._polled_s
             self._waiting_since_s = min(self._waiting_since_s, arrived_s)
         self._waiting.setdefault(operation, []).append(proposal)
         return True
@@ -149,14 +149,14 @@ class Rounds:
         return self._machine.total_ready > 0
 
     def entry_applied(self) -> float | None:
-        """Like `step`, but leaves a round that is due to the next step, so that it has the calls in the inbox."""
+        """Like `poll`, but leaves a round that is due to the next poll, so that it has the calls in the inbox."""
         if self._waiting_since_s < math.inf or self._in_flight or self.planner.may_have_work:
             return 0.0
-        return self.step()
+        return self.poll()
 
-    def step(self) -> float | None:
+    def poll(self) -> float | None:
         """Begins a round if one is due. Returns the seconds until the next call, or None to wait for an entry."""
-        now_s = self._stepped_s = self._clock.monotonic()
+        now_s = self._polled_s = self._clock.monotonic()
         self.wakes_for_work = self.wakes_for_heartbeats = False
         if (wait_s := self._began_s + self._gap_s() - now_s) > 0:
             return wait_s

@@ -1,6 +1,6 @@
 """The leader's background loop that proposes Sweep, which removes unused profiles, schedules and names.
 
-A sweep may have to scan every job and execution. The pause after it therefore grows with the number of steps that
+A sweep may have to scan every job and execution. The pause after it therefore grows with the number of slices that
 removed nothing, and shrinks with those that removed something. The loop runs on the core thread.
 """
 
@@ -13,9 +13,9 @@ from raftsched.state.results import Reclaimed, Result
 
 logger = logging.getLogger(__name__)
 
-# The work limit of one step, so that it applies in a few milliseconds.
+# The work limit of one slice, so that it applies in a few milliseconds.
 LIMIT = 4_000
-# The pauses between the steps of a sweep: after a step that removed nothing, removed something, or failed.
+# The pauses between the slices of a sweep: after a slice that removed nothing, removed something, or failed.
 SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
@@ -24,12 +24,12 @@ FAILED_WAIT_S = 1.0
 INTERNED_WAIT_S = 2.0
 # One sweep makes at most this many such pauses, so that a stream of batches cannot starve it.
 MOST_INTERNED_WAITS = 5
-# A step that removes nothing is *fruitless*. The pause after a sweep is about twenty times as long as its fruitless
-# steps took, and at least LEAST_PAUSE_S.
+# A slice that removes nothing is *fruitless*. The pause after a sweep is about twenty times as long as its fruitless
+# slices took, and at least LEAST_PAUSE_S.
 LEAST_PAUSE_S = 10.0
-PAUSE_PER_FRUITLESS_STEP_S = 20 * SCANNING_WAIT_S
-# One step that removes something offsets this many fruitless steps.
-FRUITLESS_STEPS_PER_REMOVAL = 10
+PAUSE_PER_FRUITLESS_SLICE_S = 20 * SCANNING_WAIT_S
+# One slice that removes something offsets this many fruitless slices.
+FRUITLESS_SLICES_PER_REMOVAL = 10
 
 
 class SweepViews(Protocol):
@@ -41,7 +41,7 @@ class SweepViews(Protocol):
 class SweepLoop:
     """Paces the Sweep commands, one in flight at a time.
 
-    `step` is called at least once a second while this node leads.
+    `poll` is called at least once a second while this node leads.
     """
 
     def __init__(self, *, machine: SweepViews, submit: Submit, clock: Clock) -> None:
@@ -51,15 +51,15 @@ class SweepLoop:
         self._in_flight = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = clock.monotonic() + LEAST_PAUSE_S
-        # The current sweep's fruitless steps, less FRUITLESS_STEPS_PER_REMOVAL for each step that removed something.
-        self._fruitless_steps = 0
+        # The current sweep's fruitless slices, less FRUITLESS_SLICES_PER_REMOVAL for each slice that removed something.
+        self._fruitless_slices = 0
         # The rows that the current sweep has removed.
         self._removed = 0
         # The last InternProfiles for which the loop has paused, and the number of such pauses since the last sweep.
         self._interned_index = self._interned_waits = 0
 
-    def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is due.
+    def poll(self, now_s: float) -> float | None:
+        """Proposes the next slice if it is due.
 
         Returns the seconds until the current pause ends, or None outside a pause.
         """
@@ -83,11 +83,11 @@ class SweepLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._removed += result.removed
-        self._fruitless_steps += -FRUITLESS_STEPS_PER_REMOVAL if result.removed else 1
+        self._fruitless_slices += -FRUITLESS_SLICES_PER_REMOVAL if result.removed else 1
         if not result.done:
             return REMOVING_WAIT_S if result.removed else SCANNING_WAIT_S
         if self._removed:
             logger.info("removed unused profiles, schedules and names", extra={"rows": self._removed})
-        pause_s = max(LEAST_PAUSE_S, PAUSE_PER_FRUITLESS_STEP_S * self._fruitless_steps)
-        self._fruitless_steps = self._removed = self._interned_waits = 0
+        pause_s = max(LEAST_PAUSE_S, PAUSE_PER_FRUITLESS_SLICE_S * self._fruitless_slices)
+        self._fruitless_slices = self._removed = self._interned_waits = 0
         return pause_s

@@ -34,9 +34,9 @@ logger = logging.getLogger(__name__)
 AT_ONCE = 8
 SCHEDULES_IN_FLIGHT = 128
 # A *candidate* is a time that a cron expression matches, before exclusions and calendars are applied. If those reject
-# most candidates, evaluating one schedule can take 100 ms. The leader sends no Raft heartbeats during a step, so a step
+# most candidates, evaluating one schedule can take 100 ms. The leader sends no Raft heartbeats during a poll, so a poll
 # ends once it has examined this many.
-CANDIDATES_PER_STEP = 10_000
+CANDIDATES_PER_POLL = 10_000
 # One jump covers at most this time, which bounds the work of counting. A longer outage takes several commands.
 JUMP_MAX_MS = 400 * DAY_MS
 # The command that jumps over an outage adds only about a minute of future ticks, plus this many. A full batch would
@@ -98,9 +98,9 @@ class TickViews(MachineViews, Protocol):
 
 
 class TickLoop:
-    """Extends and replaces tick tables. `LeaderDuties` calls `step` while this node leads.
+    """Extends and replaces tick tables. `LeaderDuties` calls `poll` while this node leads.
 
-    `on_result` is called when another step may have work at once. `zones` is this node's tz database.
+    `on_result` is called when another poll may have work at once. `zones` is this node's tz database.
     """
 
     def __init__(
@@ -124,11 +124,11 @@ class TickLoop:
         self._searched: dict[int, tuple[int, float]] = {}
         # The number of rewinds of the replicated clock, as last seen.
         self._clock_epoch = 0
-        # The candidate times examined in this step.
+        # The candidate times examined in this poll.
         self._candidates = 0
 
-    def step(self) -> None:
-        """Proposes ticks for some of the schedules that need them. The others wait for a later step."""
+    def poll(self) -> None:
+        """Proposes ticks for some of the schedules that need them. The others wait for a later poll."""
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         if self._clock_epoch != self._machine.rewind.epoch:
             # The replicated clock has been rewound, so the saved progress of searching for ticks refers to wrong times.
@@ -150,7 +150,7 @@ class TickLoop:
             self._on_result()
 
     def _is_spent(self) -> bool:
-        return self._candidates >= CANDIDATES_PER_STEP
+        return self._candidates >= CANDIDATES_PER_POLL
 
     def _is_full(self) -> bool:
         return len(self._in_flight) >= SCHEDULES_IN_FLIGHT or sum(self._in_flight.values()) >= AT_ONCE * EXTEND_TICKS

@@ -128,7 +128,7 @@ class WorkerHub:
         try:
             carriers = self._carriers(session, token)
             self._ask(leased, carriers, is_relayed=False)
-            if carriers or self._relay_step(leased, RelayCancel.STEP_ASK_CARRIER):
+            if carriers or self._relay_phase(leased, RelayCancel.PHASE_ASK_CARRIER):
                 await asyncio.wait((response,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
                 timeout_s *= 1 - CARRIER_ONLY_FRACTION
             if not response.done() and self._ask_anywhere(leased):
@@ -150,25 +150,25 @@ class WorkerHub:
         del self._questions[question]
         self._resolve(leased, dropped=not begun)
         if is_relayed:
-            self._relay_step(leased, RelayCancel.STEP_BEGUN if begun else RelayCancel.STEP_DROPPED)
+            self._relay_phase(leased, RelayCancel.PHASE_BEGUN if begun else RelayCancel.PHASE_DROPPED)
         return leased
 
     def cancel_relayed(self, relayed: RelayCancel) -> None:
         """Handles a question or a response that a node, possibly this one, has relayed to all nodes."""
         leased = LeasedExecution(relayed.session, relayed.execution, relayed.token)
-        if relayed.step == RelayCancel.STEP_ASK_CARRIER:
+        if relayed.phase == RelayCancel.PHASE_ASK_CARRIER:
             self._ask(leased, self._carriers(leased.session, leased.token), is_relayed=True)
-        elif relayed.step == RelayCancel.STEP_ASK_ANY:
+        elif relayed.phase == RelayCancel.PHASE_ASK_ANY:
             self._ask(leased, self._streams.get(leased.session, []), is_relayed=True)
         else:
-            self._resolve(leased, dropped=relayed.step == RelayCancel.STEP_DROPPED)
+            self._resolve(leased, dropped=relayed.phase == RelayCancel.PHASE_DROPPED)
 
     def _carriers(self, session: int, token: int) -> list[ConnectedStream]:
         return [stream for stream in self._streams.get(session, []) if stream.has_carried(token)]
 
     def _ask_anywhere(self, leased: LeasedExecution) -> bool:
         """Sends the question over all of the session's streams. Returns False if the worker cannot be reached."""
-        if self._relay_step(leased, RelayCancel.STEP_ASK_ANY):
+        if self._relay_phase(leased, RelayCancel.PHASE_ASK_ANY):
             return True
         self._ask(leased, self._streams.get(leased.session, []), is_relayed=False)
         return leased.session in self._streams
@@ -180,9 +180,9 @@ class WorkerHub:
             self._questions.pop(question - MAX_OPEN_QUESTIONS, None)
             stream.send(cancel_message(leased.execution, leased.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
 
-    def _relay_step(self, leased: LeasedExecution, step: RelayCancel.Step) -> bool:
+    def _relay_phase(self, leased: LeasedExecution, phase: RelayCancel.Phase) -> bool:
         return self._relay(
-            RelayCancel(step=step, session=leased.session, execution=leased.execution, token=leased.token)
+            RelayCancel(phase=phase, session=leased.session, execution=leased.execution, token=leased.token)
         )
 
     def _resolve(self, leased: LeasedExecution, *, dropped: bool) -> None:

@@ -36,23 +36,23 @@ MAX_HELD_TOKENS = 100_000
 # The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
 FAILED_AT_ONCE = 1_000
-# The most *blocks* in one Fail command: groups of failures with the same lease, error class and retry settings.
+# The most *failure blocks* in one Fail command: groups of failures with the same lease, error class and retry settings.
 # Applying a block rewrites its lease's row, so with more blocks it is cheaper to list the failures singly, which
 # rewrites each lease once.
 MAX_FAILED_BLOCKS = 50
 # The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
-# A stream starts its list of job kinds afresh when it has more than this many, which bounds the memory at both ends.
-MAX_KNOWN_KINDS = 1_000
+# A stream starts its list of job settings afresh when it has more than this many, which bounds the memory at both ends.
+MAX_KNOWN_SETTINGS = 1_000
 _NO_TIME = f"must be 0–{MAX_MS - 1:,} ms since 1970"
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
-def lease_message(leased: Leased, known_kinds: dict[bytes, int] | None = None) -> worker_pb2.ServerMessage:
+def lease_message(leased: Leased, known_settings: dict[bytes, int] | None = None) -> worker_pb2.ServerMessage:
     """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto.
 
-    `known_kinds` has the index of each kind that the worker knows, and is updated. It is None for a worker without
-    exchanges, which gets a kind for each distinct tenant and settings in every batch.
+    `known_settings` has the index of each JobKind that the worker knows, and is updated. It is None for a worker
+    without exchanges, which gets a JobKind for each distinct tenant and settings in every batch.
     """
     message = worker_pb2.ServerMessage()
     # The batch is filled in place, because copying it costs as much as building it.
@@ -63,19 +63,19 @@ def lease_message(leased: Leased, known_kinds: dict[bytes, int] | None = None) -
     batch.scheduled_for_ms.extend(leased.scheduled_for_ms)
     batch.payloads.extend(leased.payloads)
     batch.traces.extend(leased.traces)
-    kinds = leased.kinds
-    if known_kinds is None:
-        known_kinds, kinds = {}, [*map(operator.add, kinds, map(_kind_of_tenant, leased.tenants))]
+    settings = leased.settings
+    if known_settings is None:
+        known_settings, settings = {}, [*map(operator.add, settings, map(_encode_tenant, leased.tenants))]
     elif any(leased.tenants):
         batch.tenants.extend(leased.tenants)
-    if len(known_kinds) > MAX_KNOWN_KINDS:
-        known_kinds.clear()
-    batch.known_kinds = len(known_kinds)
-    if new := [kind for kind in dict.fromkeys(kinds) if kind not in known_kinds]:
-        known_kinds.update(zip(new, itertools.count(len(known_kinds))))
+    if len(known_settings) > MAX_KNOWN_SETTINGS:
+        known_settings.clear()
+    batch.known_kinds = len(known_settings)
+    if new := [one for one in dict.fromkeys(settings) if one not in known_settings]:
+        known_settings.update(zip(new, itertools.count(len(known_settings))))
         batch.MergeFromString(repeated(batch.KINDS_FIELD_NUMBER, new))
-    if len(known_kinds) > 1:
-        batch.kind_indexes.extend([*map(known_kinds.__getitem__, kinds)])
+    if len(known_settings) > 1:
+        batch.kind_indexes.extend([*map(known_settings.__getitem__, settings)])
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:
@@ -93,7 +93,7 @@ def lease_message(leased: Leased, known_kinds: dict[bytes, int] | None = None) -
 
 
 @lru_cache(maxsize=1 << 14)
-def _kind_of_tenant(tenant: str) -> bytes:
+def _encode_tenant(tenant: str) -> bytes:
     return worker_pb2.JobKind(tenant=tenant).SerializeToString()
 
 
@@ -200,18 +200,18 @@ def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.C
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
-    """Returns a Fail with similar failures grouped into blocks, or None if they must be listed singly.
+    """Returns a Fail with similar failures grouped into failure blocks, or None if they must be listed singly.
 
     That is so if they form too many blocks, repeat an execution, or include a snooze or an invalid value.
     """
-    kinds: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
+    groups: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
-        kind = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
-        kinds.setdefault(kind, {})[one.execution_id] = one
-    if len(kinds) > MAX_FAILED_BLOCKS or len(set().union(*kinds.values())) < len(failures):
+        shared = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
+        groups.setdefault(shared, {})[one.execution_id] = one
+    if len(groups) > MAX_FAILED_BLOCKS or len(set().union(*groups.values())) < len(failures):
         return None
     command = command_pb2.Command()
-    for by_id in kinds.values():
+    for by_id in groups.values():
         executions = sorted(by_id)
         alike = [by_id[execution] for execution in executions]
         first, started_ms, ended_ms = alike[0], [one.started_ms for one in alike], [one.ended_ms for one in alike]
@@ -281,7 +281,8 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
         for first in range(0, count, at_once):
             last = min(first + at_once, count)
             column = slice(first * ID_BYTES, last * ID_BYTES)
-            # A block joins the previous part if it fits, since there may be thousands of blocks of one execution each.
+            # A lease block joins the previous part if it fits, since there may be thousands of blocks of one execution
+            # each.
             part, filled = (
                 parts.pop() if parts and parts[-1][1] + last - first <= at_once else (command_pb2.Command(), 0)
             )
@@ -331,7 +332,7 @@ def started_command(started: worker_pb2.Started, level: int = levels.HIGHEST) ->
         raise ProtocolViolation(_NO_TIME, field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
     command = command_pb2.Command()
-    # Commands can be merged only if their own times are equal. From level 5 on, each block has the time instead.
+    # Commands can be merged only if their own times are equal. From level 5 on, each lease block has the time instead.
     of_block_ms = started.started_ms if level >= levels.LEVEL_5 else 0
     command.started.started_ms = started.started_ms - of_block_ms
     for lease in started.leases:

@@ -122,7 +122,7 @@ class WorkerStream:
     """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
 
     The caller also writes each `next_message` to the worker, and then calls `written`. All fields belong to the event
-    loop, except `_pace` and `_known_kinds`.
+    loop, except `_pace` and `_known_settings`.
 
     Invariant: `_idle` is set while `_in_flight` is 0, and `_may_read` while it is below MAX_IN_FLIGHT.
     """
@@ -163,8 +163,9 @@ class WorkerStream:
         self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
         # Limits the bytes in flight to the worker. `hello` replaces it.
         self._pace = LeasePace(0, has_receipts=False)
-        # The job kinds that the worker knows, with their indexes. It is None exactly if the worker uses no exchanges.
-        self._known_kinds: dict[bytes, int] | None = None
+        # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
+        # exchanges.
+        self._known_settings: dict[bytes, int] | None = None
         # Whether `next_message` has reached the end of the stream.
         self._has_ended = False
         self._now_s = asyncio.get_running_loop().time
@@ -189,7 +190,7 @@ class WorkerStream:
         An exchange takes all that is queued, up to the first lease, which alone may be nearly as large as gRPC allows.
         """
         message = None if self._has_ended else await self.send_queue.get()
-        if message is None or self._known_kinds is None or message.HasField("welcome"):
+        if message is None or self._known_settings is None or message.HasField("welcome"):
             return message
         envelope = worker_pb2.ServerMessage()
         envelope.exchange.interval_ms = self._core.rounds.load.interval_ms
@@ -234,7 +235,7 @@ class WorkerStream:
         session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
         settings = self._settings
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
-        self._known_kinds = {} if hello.uses_exchanges else None
+        self._known_settings = {} if hello.uses_exchanges else None
         add = partial(self._core.rounds.planner.open, uses_exchanges=hello.uses_exchanges)
         self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
         self._core.post(self._limit_size)
@@ -557,7 +558,7 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
-        message = lease_message(leased, self._known_kinds)
+        message = lease_message(leased, self._known_settings)
         batch = message.lease_batch
         batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), batch.ByteSize(), self._now_s())
         self._limit_size()

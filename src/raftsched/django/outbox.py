@@ -18,7 +18,7 @@ def relay(database: str | None = None) -> Relay:
 
     `database` is the alias of the database with the table. The default is RAFTSCHED["OUTBOX_DATABASE"].
     """
-    timing = {str(name): span for name, span in settings().relay.items()}
+    timing = {str(name): duration for name, duration in settings().relay.items()}
     return Relay(_Rows(database or settings().outbox_database), app.client, **timing)
 
 

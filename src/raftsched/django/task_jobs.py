@@ -11,7 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 from django.conf import settings as project
 from django.utils import timezone
 
-from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.fields import as_duration
 from raftsched.client.values import JobSpec, RetryPolicy
 from raftsched.django.application import app
 from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_backends
@@ -74,7 +74,7 @@ def job_spec(result: TaskResult[..., Any]) -> JobSpec:
         queue=task.queue_name,
         priority=job_priority(task.priority),
         retry=job_setting(task, "retry"),
-        run_timeout=None if run_timeout is None else as_span(run_timeout, "run_timeout"),
+        run_timeout=None if run_timeout is None else as_duration(run_timeout, "run_timeout"),
     )
 
 

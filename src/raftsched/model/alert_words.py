@@ -15,13 +15,13 @@ _SEE_HISTORY = "See its history: raftsched job occurrences {job}"
 _ASK_WHY = "Ask why: raftsched why {job}"
 # For each kind of job alert: the rest of the message after the job's name, and the next step.
 _JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
-    alert_pb2.ALERT_KIND_STARTS_LATE: ("started {span} late", "Check the workers and limits: raftsched queue list"),
-    alert_pb2.ALERT_KIND_NEVER_STARTED: ("has not started within {span} of its time", _ASK_WHY),
+    alert_pb2.ALERT_KIND_STARTS_LATE: ("started {duration} late", "Check the workers and limits: raftsched queue list"),
+    alert_pb2.ALERT_KIND_NEVER_STARTED: ("has not started within {duration} of its time", _ASK_WHY),
     alert_pb2.ALERT_KIND_RUNS_TOO_LONG: (
-        "has been running for more than {span}",
+        "has been running for more than {duration}",
         "Check its worker, or stop it: raftsched execution cancel {execution}",
     ),
-    alert_pb2.ALERT_KIND_SILENT: ("has not succeeded within {span} of its time", _ASK_WHY),
+    alert_pb2.ALERT_KIND_SILENT: ("has not succeeded within {duration} of its time", _ASK_WHY),
     alert_pb2.ALERT_KIND_REPEATED_FAILURES: ("has failed {failures} in a row", _SEE_RUN),
     alert_pb2.ALERT_KIND_DEAD_LETTER: (
         "has a dead letter",
@@ -65,11 +65,11 @@ def add_text(alert: alert_pb2.Alert) -> alert_pb2.Alert:
         listing = "dead-letter list" if alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER else "alert list"
         alert.next_step = f"Look for a common cause: raftsched {listing}"
     else:
-        span_s = max(1, (ms_of(alert.raise_time) - ms_of(alert.since_time)) // 1000)
+        length_s = max(1, (ms_of(alert.raise_time) - ms_of(alert.since_time)) // 1000)
         facts = {
             "job": alert.job_id,
             "execution": alert.execution_id,
-            "span": format_duration(span_s * 1000),
+            "duration": format_duration(length_s * 1000),
             "failures": "1 attempt" if alert.failures == 1 else f"{alert.failures} attempts",
             "reason": execution_pb2.SkipReason.Name(alert.skip_reason).removeprefix("SKIP_REASON_").lower(),
         }

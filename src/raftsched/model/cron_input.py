@@ -57,12 +57,12 @@ def every_ms(expression: str) -> int | None:
     if match is None:
         return None
     try:
-        span_ms = parse_duration_ms(match[1] or match[2] or "")
+        length_ms = parse_duration_ms(match[1] or match[2] or "")
     except ValueError as error:
         raise InvalidField(f"the interval {error}", field="expression") from None
-    if not limits.INTERVAL_MIN_MS <= span_ms <= limits.INTERVAL_MAX_MS:
+    if not limits.INTERVAL_MIN_MS <= length_ms <= limits.INTERVAL_MAX_MS:
         raise InvalidField("@every takes 1 s to 10 years", field="expression")
-    return span_ms
+    return length_ms
 
 
 def _number_for(which: CronField, term: str, seed: str) -> str:

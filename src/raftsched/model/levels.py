@@ -53,5 +53,5 @@ class Release:
         return self.lowest <= other.highest and other.lowest <= self.highest
 
     def __str__(self) -> str:
-        span = f"level {self.lowest}" if self.lowest == self.highest else f"levels {self.lowest} to {self.highest}"
-        return f"{self.name} ({span})"
+        supported = f"level {self.lowest}" if self.lowest == self.highest else f"levels {self.lowest} to {self.highest}"
+        return f"{self.name} ({supported})"

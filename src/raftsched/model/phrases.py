@@ -45,10 +45,10 @@ def moment(time_ms: int, time_zone: str) -> str:
     return f"{WEEKDAYS[local.isoweekday() % 7][:3]} {local.date()} {str(local.time()).removesuffix(':00')} {local:%Z}"
 
 
-def rough_span(span_ms: int) -> str:
+def rough_duration(length_ms: int) -> str:
     """Returns a duration rounded down to at most two units, such as "3h20m"."""
-    unit_ms = HOUR_MS if span_ms >= DAY_MS else 60 * SECOND_MS if span_ms >= HOUR_MS else SECOND_MS
-    return format_duration(max(0, span_ms - span_ms % unit_ms))
+    unit_ms = HOUR_MS if length_ms >= DAY_MS else 60 * SECOND_MS if length_ms >= HOUR_MS else SECOND_MS
+    return format_duration(max(0, length_ms - length_ms % unit_ms))
 
 
 def caller_name(caller: audit_pb2.Caller) -> str:

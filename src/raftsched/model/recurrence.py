@@ -57,9 +57,9 @@ class Exclusion:
         self._cron: CronExpression = cron
         self._hours = frozenset(cron.hours)
         self._seconds_of_hour = frozenset(cron.seconds_of_hour)
-        self._step_s = 1 if cron.has_seconds else 60
+        self._resolution_s = 1 if cron.has_seconds else 60
         # True if the exclusion covers every time of the days that it matches.
-        self.takes_whole_days = len(cron.hours) == 24 and len(cron.seconds_of_hour) * self._step_s == 3600
+        self.takes_whole_days = len(cron.hours) == 24 and len(cron.seconds_of_hour) * self._resolution_s == 3600
         self._day = -(1 << 62)
         self._day_matches = False
 
@@ -73,6 +73,6 @@ class Exclusion:
         second = wall_s % DAY_S
         return (
             second // 3600 in self._hours
-            and second % 3600 // self._step_s * self._step_s in self._seconds_of_hour
+            and second % 3600 // self._resolution_s * self._resolution_s in self._seconds_of_hour
             and self.has_day(wall_s // DAY_S)
         )

@@ -15,7 +15,7 @@ from raftsched.model.durations import format_duration
 from raftsched.model.phrases import moment, sentence, time_of_day
 from raftsched.model.recurrence import CronSchedule, Exclusion, Fold, Gap
 from raftsched.model.tick_search import TickSearch
-from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, Span, spans_of_year, year_bounds_s, year_of, zone
+from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, OffsetPeriod, offset_periods, year_bounds_s, year_of, zone
 
 MAX_ANNOTATIONS = 1_000
 # The maximum number of ticks that one search examines. A search must start early enough to see the ticks that a
@@ -74,21 +74,21 @@ def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) ->
     return annotations[:MAX_ANNOTATIONS], is_complete and len(annotations) <= MAX_ANNOTATIONS
 
 
-def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[Span]:
-    """Yields the spans (periods of constant UTC offset) that begin with a clock change in (after_ms, until_ms].
+def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[OffsetPeriod]:
+    """Yields the periods of constant UTC offset that begin with a clock change in (after_ms, until_ms].
 
     A change that causes a fold is also included if the repeated local times overlap the range, the first or the second
     time that they occur.
     """
     for year in range(year_of(after_ms // 1000), year_of(until_ms // 1000) + 1):
-        for span in spans_of_year(time_zone, year):
-            fold_s = max(0, span.offset_before_s - span.offset_s)
-            is_near = after_ms < (span.start_s + fold_s) * 1000 and (span.start_s - fold_s) * 1000 <= until_ms
-            if is_near and span.offset_s != span.offset_before_s:
-                yield span
+        for period in offset_periods(time_zone, year):
+            fold_s = max(0, period.offset_before_s - period.offset_s)
+            is_near = after_ms < (period.start_s + fold_s) * 1000 and (period.start_s - fold_s) * 1000 <= until_ms
+            if is_near and period.offset_s != period.offset_before_s:
+                yield period
 
 
-def change_words(change: Span) -> str:
+def change_words(change: OffsetPeriod) -> str:
     """Returns "clocks go forward by 1h on Sun 2027-03-28 at 02:00"."""
     shift_s = change.offset_s - change.offset_before_s
     day, time, _ = moment((change.start_s + change.offset_before_s) * 1000, "UTC").rsplit(" ", 2)
@@ -97,7 +97,7 @@ def change_words(change: Span) -> str:
     )
 
 
-def clock_change_annotations(schedule: CronSchedule, change: Span) -> list[Annotation]:
+def clock_change_annotations(schedule: CronSchedule, change: OffsetPeriod) -> list[Annotation]:
     """Returns annotations for the ticks that a clock change skips or repeats; empty if there are none."""
     coverage = _Coverage(schedule)
     low_s, high_s = sorted((change.start_s + change.offset_before_s, change.start_s + change.offset_s))
@@ -125,7 +125,7 @@ def clock_change_annotations(schedule: CronSchedule, change: Span) -> list[Annot
 
 
 def _clock_change_annotation(
-    schedule: CronSchedule, change: Span, kind: AnnotationKind, walls_s: list[int]
+    schedule: CronSchedule, change: OffsetPeriod, kind: AnnotationKind, walls_s: list[int]
 ) -> Annotation:
     first_s, second_s = walls_s[0] - change.offset_before_s, walls_s[0] - change.offset_s
     tick_s, effect = {

@@ -61,13 +61,15 @@ def _frequency(cron: CronExpression) -> str:
             words += f" during {_numbered(minutes, 'minute')} of the hour"
     if len(cron.hours) == 24:
         return words
-    spans = (
+    periods = (
         (time_of_day(run[0] * 3600 + cron.seconds_of_hour[0]), time_of_day(run[-1] * 3600 + cron.seconds_of_hour[-1]))
         for run in _runs(cron.hours)
     )
     if len(cron.seconds_of_hour) == 1:
-        return listed(f"at {first}" if first == last else f"every hour from {first} to {last}" for first, last in spans)
-    return f"{words} {listed(f'from {first} to {last}' for first, last in spans)}"
+        return listed(
+            f"at {first}" if first == last else f"every hour from {first} to {last}" for first, last in periods
+        )
+    return f"{words} {listed(f'from {first} to {last}' for first, last in periods)}"
 
 
 def _every(numbers: Sequence[int], size: int, unit: str) -> str:

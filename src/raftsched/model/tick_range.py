@@ -11,7 +11,7 @@ from itertools import accumulate
 from raftsched.model.cron import DAY_S, HOUR_S, CronExpression, parse_cron
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.tick_search import TickSearch
-from raftsched.model.zones import LAST_YEAR, TZDATA, Span, ZoneData, year_of
+from raftsched.model.zones import LAST_YEAR, TZDATA, OffsetPeriod, ZoneData, year_of
 
 # Ticks within a day: a time in seconds, a bitmap whose bit N stands for N seconds later, and the number of set bits.
 _Piece = tuple[int, int, int]
@@ -77,29 +77,29 @@ class TickRange:
     def _by_days(self, from_s: int, end_s: int) -> Iterator[_Piece]:
         zone, fold = self._schedule.time_zone, self._schedule.fold
         years = range(year_of(from_s), min(year_of(end_s + DAY_S), LAST_YEAR) + 1)
-        spans = [span for year in years for span in self._zones.spans_of_year(zone, year)]
+        periods = [period for year in years for period in self._zones.offset_periods(zone, year)]
         elapsed = tuple(cron for cron in self._crons if not cron.fixed_time)
-        for span, following in zip(spans, spans[1:] + spans[-1:], strict=True):
-            first_s, last_s = max(from_s, span.start_s), min(end_s, span.end_s)
+        for period, following in zip(periods, periods[1:] + periods[-1:], strict=True):
+            first_s, last_s = max(from_s, period.start_s), min(end_s, period.end_s)
             if first_s >= last_s:
                 continue
-            if first_s == span.start_s and self._may_shift_to(span):
+            if first_s == period.start_s and self._may_shift_to(period):
                 yield from self._enumerated(first_s, first_s + 1)
                 first_s += 1
             # When clocks go back, some local times occur twice. Expressions with a fixed time of day fire only in the
             # pass or passes that the schedule's `fold` policy selects, so their period is narrowed.
             fixed_from_s, fixed_end_s = first_s, last_s
             if fold is Fold.FIRST:
-                fixed_from_s = min(last_s, max(first_s, span.start_s + span.offset_before_s - span.offset_s))
+                fixed_from_s = min(last_s, max(first_s, period.start_s + period.offset_before_s - period.offset_s))
             elif fold is Fold.LAST:
-                fixed_end_s = max(first_s, min(last_s, span.end_s + following.offset_s - span.offset_s))
-            yield from self._at_offset(elapsed, first_s, fixed_from_s, span.offset_s)
-            yield from self._at_offset(self._crons, fixed_from_s, fixed_end_s, span.offset_s)
-            yield from self._at_offset(elapsed, fixed_end_s, last_s, span.offset_s)
+                fixed_end_s = max(first_s, min(last_s, period.end_s + following.offset_s - period.offset_s))
+            yield from self._at_offset(elapsed, first_s, fixed_from_s, period.offset_s)
+            yield from self._at_offset(self._crons, fixed_from_s, fixed_end_s, period.offset_s)
+            yield from self._at_offset(elapsed, fixed_end_s, last_s, period.offset_s)
 
-    def _may_shift_to(self, span: Span) -> bool:
-        """Whether a tick whose local time the clocks skip may fire at the span's first second instead."""
-        is_after_gap = span.offset_s > span.offset_before_s
+    def _may_shift_to(self, period: OffsetPeriod) -> bool:
+        """Whether a tick whose local time the clocks skip may fire at the period's first second instead."""
+        is_after_gap = period.offset_s > period.offset_before_s
         return is_after_gap and self._schedule.gap is Gap.SHIFT and any(cron.fixed_time for cron in self._crons)
 
     def _at_offset(self, crons: _Crons, from_s: int, end_s: int, offset_s: int) -> Iterator[_Piece]:

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 
 from raftsched.model.cron import DAY_S, CronExpression, parse_cron
 from raftsched.model.recurrence import CronSchedule, Exclusion, Fold, Gap
-from raftsched.model.zones import FIRST_YEAR, LAST_YEAR, TZDATA, Span, ZoneData, year_bounds_s, year_of
+from raftsched.model.zones import FIRST_YEAR, LAST_YEAR, TZDATA, OffsetPeriod, ZoneData, year_bounds_s, year_of
 
 # A calendar moves a tick by at most this many days. If none of these days is open, the tick is dropped.
 MOVE_MAX_DAYS = 366
@@ -232,42 +232,42 @@ class TickSearch:
             )
 
     def _elapsed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
-        for span in self._spans(year):
-            if span.end_s > after_s:
-                from_s = max(span.start_s, after_s + 1)
-                for wall_s in self._wall_times(cron, from_s + span.offset_s, span.end_s + span.offset_s):
-                    yield wall_s - span.offset_s, wall_s, wall_s
+        for period in self._periods(year):
+            if period.end_s > after_s:
+                from_s = max(period.start_s, after_s + 1)
+                for wall_s in self._wall_times(cron, from_s + period.offset_s, period.end_s + period.offset_s):
+                    yield wall_s - period.offset_s, wall_s, wall_s
 
     def _fixed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
         fold = self._schedule.fold
-        spans = self._spans(year)
-        # `reached_s` is the local time up to which all times have been handled. At the start of a span (a period of
-        # constant UTC offset), it is ahead of the local clock in a fold, and behind it after a gap.
-        reached_s = spans[0].start_s + spans[0].offset_before_s
-        for number, span in enumerate(spans):
-            wall_start_s, wall_end_s = span.start_s + span.offset_s, span.end_s + span.offset_s
-            if span.end_s > after_s:
-                from_s, until_s = max(wall_start_s, after_s + 1 + span.offset_s), wall_end_s
+        periods = self._periods(year)
+        # `reached_s` is the local time up to which all times have been handled. At the start of a period of
+        # constant UTC offset, it is ahead of the local clock in a fold, and behind it after a gap.
+        reached_s = periods[0].start_s + periods[0].offset_before_s
+        for number, period in enumerate(periods):
+            wall_start_s, wall_end_s = period.start_s + period.offset_s, period.end_s + period.offset_s
+            if period.end_s > after_s:
+                from_s, until_s = max(wall_start_s, after_s + 1 + period.offset_s), wall_end_s
                 if fold is Fold.FIRST:
                     from_s = max(from_s, reached_s)
                 elif fold is Fold.LAST:
-                    until_s = min(wall_end_s, self._next_wall_start_s(year, spans, number))
-                if self._schedule.gap is Gap.SHIFT and reached_s < wall_start_s and span.start_s > after_s:
+                    until_s = min(wall_end_s, self._next_wall_start_s(year, periods, number))
+                if self._schedule.gap is Gap.SHIFT and reached_s < wall_start_s and period.start_s > after_s:
                     wanted_s = self._first_wanted(cron, reached_s, wall_start_s)
                     if wanted_s is not None:
-                        yield span.start_s, wall_start_s, wanted_s
+                        yield period.start_s, wall_start_s, wanted_s
                         from_s = max(from_s, wall_start_s + 1)
                 for wall_s in self._wall_times(cron, from_s, until_s):
-                    yield wall_s - span.offset_s, wall_s, wall_s
+                    yield wall_s - period.offset_s, wall_s, wall_s
             reached_s = max(reached_s, wall_end_s)
 
-    def _next_wall_start_s(self, year: int, spans: tuple[Span, ...], number: int) -> int:
-        """Returns the local time at which the next span begins."""
-        if number + 1 < len(spans):
-            return spans[number + 1].start_s + spans[number + 1].offset_s
+    def _next_wall_start_s(self, year: int, periods: tuple[OffsetPeriod, ...], number: int) -> int:
+        """Returns the local time at which the next period begins."""
+        if number + 1 < len(periods):
+            return periods[number + 1].start_s + periods[number + 1].offset_s
         if year == LAST_YEAR:
-            return spans[number].end_s + spans[number].offset_s
-        following = self._spans(year + 1)[0]
+            return periods[number].end_s + periods[number].offset_s
+        following = self._periods(year + 1)[0]
         return following.start_s + following.offset_s
 
     def _first_wanted(self, cron: CronExpression, from_s: int, until_s: int) -> int | None:
@@ -285,20 +285,20 @@ class TickSearch:
         found = []
         after_gap = None
         for year in range(year_of(wall_s - DAY_S), year_of(wall_s + DAY_S) + 1):
-            for span in self._spans(year):
-                instant_s = wall_s - span.offset_s
-                if span.start_s <= instant_s < span.end_s:
+            for period in self._periods(year):
+                instant_s = wall_s - period.offset_s
+                if period.start_s <= instant_s < period.end_s:
                     found.append(instant_s)
-                elif instant_s < span.start_s and after_gap is None:
-                    after_gap = span
+                elif instant_s < period.start_s and after_gap is None:
+                    after_gap = period
         if found:
             return (found[-1] if self._schedule.fold is Fold.LAST else found[0]), wall_s
         if self._schedule.gap is Gap.SKIP or after_gap is None:
             return None
         return after_gap.start_s, after_gap.start_s + after_gap.offset_s
 
-    def _spans(self, year: int) -> tuple[Span, ...]:
-        return self._zones.spans_of_year(self._schedule.time_zone, year)
+    def _periods(self, year: int) -> tuple[OffsetPeriod, ...]:
+        return self._zones.offset_periods(self._schedule.time_zone, year)
 
     def _wall_times(self, cron: CronExpression, from_s: int, until_s: int) -> Iterator[int]:
         return cron.local_times(from_s, until_s, self._is_closed_day if self._closes_days else None)

@@ -25,7 +25,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class OffsetPeriod:
     """A period [start_s, end_s), in seconds since the epoch, in which a zone's UTC offset is constant."""
 
     start_s: int
@@ -88,15 +88,15 @@ def _advice(name: str) -> str:
 
 
 @lru_cache(maxsize=10_000)
-def spans_of_year(name: str, year: int) -> tuple[Span, ...]:
-    """Returns the spans of constant offset that make up a calendar year of UTC, in order.
+def offset_periods(name: str, year: int) -> tuple[OffsetPeriod, ...]:
+    """Returns the periods of constant offset that make up a calendar year of UTC, in order.
 
     Offsets are compared day by day, and a change is then narrowed down to its second by bisection. Two changes that
     undo each other within a day would be missed; no zone of the database has such a pair.
     """
     tz = zone(name)
     year_start_s, year_end_s = _year_start_s(year), _year_start_s(year + 1)
-    spans = []
+    periods = []
     start_s = year_start_s
     before_s = _offset_s(tz, year_start_s - 1)
     offset_s = _offset_s(tz, year_start_s)
@@ -105,15 +105,15 @@ def spans_of_year(name: str, year: int) -> tuple[Span, ...]:
         probe_s = min(seen_s + _PROBE_S, year_end_s - 1)
         if _offset_s(tz, probe_s) != offset_s:
             change_s = _first_change_s(tz, seen_s, probe_s, offset_s)
-            spans.append(Span(start_s, change_s, offset_s, before_s))
+            periods.append(OffsetPeriod(start_s, change_s, offset_s, before_s))
             start_s, before_s, offset_s = change_s, offset_s, _offset_s(tz, change_s)
             seen_s = change_s
         elif probe_s == year_end_s - 1:
             break
         else:
             seen_s = probe_s
-    spans.append(Span(start_s, year_end_s, offset_s, before_s))
-    return tuple(spans)
+    periods.append(OffsetPeriod(start_s, year_end_s, offset_s, before_s))
+    return tuple(periods)
 
 
 class ZoneData(Protocol):
@@ -124,7 +124,7 @@ class ZoneData(Protocol):
         """The release, such as "2026a"."""
         ...
 
-    def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
+    def offset_periods(self, name: str, year: int) -> tuple[OffsetPeriod, ...]:
         """See the module's function of that name."""
         ...
 
@@ -134,8 +134,8 @@ class _Installed:
     def version(self) -> str:
         return database_version()
 
-    def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
-        return spans_of_year(name, year)
+    def offset_periods(self, name: str, year: int) -> tuple[OffsetPeriod, ...]:
+        return offset_periods(name, year)
 
 
 # The rules in the installed `tzdata` package.

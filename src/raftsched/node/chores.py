@@ -1,7 +1,7 @@
 """Rate-limits the engine's periodic checks ("chores") while the node is busy.
 
-The engine steps several times per request: a single create takes four steps on the leader. Checks of disks, alerts and
-upgrades need not run that often.
+The engine is polled several times per request: a single create takes four polls on the leader. Checks of disks, alerts
+and upgrades need not run that often.
 """
 
 import math
@@ -19,7 +19,7 @@ class Chores:
     def __init__(self, do: Callable[[float], float]) -> None:
         self._do = do
         self._ran_s = self._not_before_s = -math.inf
-        # Whether any step since the last run was busy.
+        # Whether any poll since the last run was busy.
         self._was_busy = False
 
     def note_result(self) -> None:
@@ -27,10 +27,10 @@ class Chores:
         self._not_before_s = min(self._not_before_s, self._ran_s + WORKING_EVERY_S)
 
     def hurry(self) -> None:
-        """Makes the next `step` run the chores."""
+        """Makes the next `poll` run the chores."""
         self._not_before_s = -math.inf
 
-    def step(self, now_s: float, *, is_busy: bool) -> float:
+    def poll(self, now_s: float, *, is_busy: bool) -> float:
         """Runs the chores, unless they were postponed, and returns the seconds until the next call is due.
 
         With `is_busy`, the following run is postponed by up to BUSY_EVERY_S. An idle node postpones nothing, because it

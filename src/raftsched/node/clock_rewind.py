@@ -59,7 +59,7 @@ class ClockRewinder:
         # Since when a rewind has been needed and confirmed without interruption; None while it is not.
         self._ahead_since_s: float | None = None
 
-    def step(self, now_s: float) -> float | None:
+    def poll(self, now_s: float) -> float | None:
         """Appends a rewind entry if this node leads and one is due.
 
         Returns the seconds until the next call, or None if no rewind is pending.
@@ -120,5 +120,5 @@ class ClockRewinder:
         return "it is set back once a majority's clocks agree"
 
 
-def _duration(span_ms: int) -> timedelta:
-    return timedelta(seconds=round(abs(span_ms) / 1000))
+def _duration(length_ms: int) -> timedelta:
+    return timedelta(seconds=round(abs(length_ms) / 1000))

@@ -41,7 +41,7 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The most calls taken from the inbox per iteration, so that the engine is stepped even under a flood of calls.
+# The most calls taken from the inbox per iteration, so that the engine is polled even under a flood of calls.
 CALLS_PER_ITERATION = 256
 # The fraction of one CPU that a verification of the whole state and log may use.
 VERIFY_CPU_FRACTION = 0.25
@@ -116,7 +116,7 @@ class Core:
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         # Functions for the event loop, collected by the core thread during the current iteration.
         self._to_loop: list[Callable[[], None]] = []
-        # How long the next iteration may wait for work, as returned by the engine's last step.
+        # How long the next iteration may wait for work, as returned by the engine's last poll.
         self._wait_s = 0.0
         # Whether this node led other members at the end of the last iteration. It then never flushes its log inline,
         # because that would delay its heartbeats. Any other node may, since its reply has to wait for the flush anyway.
@@ -496,7 +496,7 @@ class Core:
 
     def _iterate(self) -> None:
         self._take_calls()
-        self._wait_s = self._engine.step()
+        self._wait_s = self._engine.poll()
         self._has_followers = self.is_leader and not self.is_alone
         self._resolve_commit_waiters()
         self._update_health()

@@ -18,11 +18,11 @@ from raftsched.store.files import disk_space
 logger = logging.getLogger(__name__)
 
 BALLAST = "ballast"
-# The time that one step may spend on punching holes.
+# The time that one poll may spend on punching holes.
 RELEASE_WITHIN_S = 0.02
 # The pause after a file system error.
 RETRY_AFTER_S = 60.0
-# The longest backoff between steps that release nothing.
+# The longest backoff between polls that release nothing.
 LONGEST_PAUSE_S = 16.0
 
 
@@ -44,7 +44,7 @@ class DiskRelief:
     def ballast_bytes(self) -> int:
         return disk_space.allocated_bytes(self._ballast)
 
-    def step(self, *, free: int, reusable: int, reserve: int, now_s: float) -> bool:
+    def poll(self, *, free: int, reusable: int, reserve: int, now_s: float) -> bool:
         """Releases free pages or creates the ballast, as needed. Returns whether the disk gained space.
 
         `free` is the disk's free bytes, `reusable` the bytes of free pages in the store, and `reserve` the threshold

@@ -22,7 +22,7 @@ from raftsched.store.environment import Store
 logger = logging.getLogger(__name__)
 
 MEASURE_EVERY_S = 1.0
-# The interval between steps while `DiskRelief` is returning the store's free pages to the file system.
+# The interval between polls while `DiskRelief` is returning the store's free pages to the file system.
 RELEASE_EVERY_S = 0.1
 # A node that has not reported for this long may be down, so it does not count towards the majority that would remain.
 SILENT_AFTER_S = 10.0
@@ -93,7 +93,7 @@ class DiskWatch:
         """Records a peer's report: its usable bytes if its disk is low, and otherwise None."""
         self._peer_reports[node_id] = now_s, low_space_bytes
 
-    def step(self, voters: Collection[int], now_s: float) -> bool:
+    def poll(self, voters: Collection[int], now_s: float) -> bool:
         """Measures the disk about once a second, and updates the decision.
 
         Returns whether this node's disk has become low, or stopped being low, so that the peers must be notified.
@@ -140,7 +140,7 @@ class DiskWatch:
         self.full_disk = (
             DiskView(usable, reserve) if disk_capacity.is_nearly_short(usable, usage.total, reserve) else None
         )
-        if self._relief and self._relief.step(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
+        if self._relief and self._relief.poll(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
             self._due_s = now_s + RELEASE_EVERY_S
 
     def _update_refusal(self, voters: Collection[int], now_s: float) -> None:

@@ -51,7 +51,7 @@ from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
 
-# The longest time between two steps. Any event that the engine waits for wakes it sooner.
+# The longest time between two polls. Any event that the engine waits for wakes it sooner.
 LONGEST_WAIT_S = 1.0
 # The cap on the credit (see `_dispatch_capacity`) that a node reports to its peers. Workers choose their own credit, so
 # the sum could otherwise overflow the report's field.
@@ -69,7 +69,7 @@ ENTRY_MAX_OPS = 4_000
 class Engine:
     """All parts of one node. It is created, called and closed on one thread, the core thread.
 
-    Opening raises StoreCorrupt. An exception from `step` is fatal. Other threads may read `store`, the clock, and
+    Opening raises StoreCorrupt. An exception from `poll` is fatal. Other threads may read `store`, the clock, and
     single values.
 
     Invariant: every submitted command gets exactly one result. `_pending` proposes the command again until it has one,
@@ -104,7 +104,7 @@ class Engine:
         self._notes = PeerNotes(config.node_id, config.http.url, self.clock.monotonic())
         # The hash from this node's last verification, which its reports carry.
         self._verified: report_pb2.Verified | None = None
-        # For detecting changes: the last term that this node has led, and the leader at the last step. Then the last
+        # For detecting changes: the last term that this node has led, and the leader at the last poll. Then the last
         # time at which a leader was known.
         self._led_term = 0
         self._leader_seen: int | None = None
@@ -218,14 +218,14 @@ class Engine:
         self._transport.report_for = self._report_for
         self._transport.on_report = self._on_report
 
-    def step(self) -> float:
-        """Does all work that is due, but applies at most one entry. Returns the seconds until the next step is due."""
+    def poll(self) -> float:
+        """Does all work that is due, but applies at most one entry. Returns the seconds until the next poll is due."""
         if not self._diverged:
             self._check_for_corruption()
         if self._diverged:
             return LONGEST_WAIT_S
         # A round begins before the replica's tick, and so shares an entry with the calls that have just arrived.
-        waits: list[float | None] = [self.rounds.step()]
+        waits: list[float | None] = [self.rounds.poll()]
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
         waits.append(self.replica.tick())
         self._sync_membership()
@@ -233,9 +233,9 @@ class Engine:
         self._sync_leadership()
         now_s = self.clock.monotonic()
         if not self._draining:
-            waits.append(self._fire_loop.step())
-        waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
-        alarm_s = self._pending.step(now_s)
+            waits.append(self._fire_loop.poll())
+        waits.append(self._chores.poll(now_s, is_busy=applied_index < self.replica.last_log_index))
+        alarm_s = self._pending.poll(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
         if self.machine.applied_index > applied_index:
             waits.append(self.rounds.entry_applied())
@@ -245,25 +245,25 @@ class Engine:
 
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
-        if self.disk_watch.step(self.replica.membership.voters, now_s):
+        if self.disk_watch.poll(self.replica.membership.voters, now_s):
             self._reports.report_at_once()
         self._reports.send_overdue(now_s)
         self._transport.flush()
-        waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_rewinder.step(now_s), self._alerts.step(now_s)]
-        waits.append(self._readiness.step(now_s))
-        self._timings.step(now_s, is_draining=self._draining)
+        waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
+        waits.append(self._readiness.poll(now_s))
+        self._timings.poll(now_s, is_draining=self._draining)
         self._notes.note_own_load(self.rounds.delay_ms(), now_s, is_overloaded=self.rounds.load.is_overloaded(now_s))
         if self.replica.is_leader:
-            self._verify_timer.step(now_s)
+            self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
-            waits += self._bulk_loop.step(now_s), self._duties.step(self._live_nodes(now_s), late_ms)
+            waits += self._bulk_loop.poll(now_s), self._duties.poll(self._live_nodes(now_s), late_ms)
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
         """Proposes `command`, which costs `ops` operations to apply, and retries until it has a result or times out.
 
-        `on_result` is called once, in a later step or before this returns.
+        `on_result` is called once, in a later poll or before this returns.
         """
         if self._diverged or self._closing:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))

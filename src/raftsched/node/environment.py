@@ -19,7 +19,7 @@ from raftsched.version import VERSION
 
 
 class Listener(Protocol):
-    """Receives the engine's notifications about workers' leases and sessions. It is called during `Engine.step`."""
+    """Receives the engine's notifications about workers' leases and sessions. It is called during `Engine.poll`."""
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 

@@ -43,10 +43,10 @@ class Readiness:
         self._caught_up_index = 0
         # The commit index that was known when the last probe began, and the earliest time for the next periodic probe.
         self._read_commit, self._read_at_s = 0, -math.inf
-        # The ticket (sequence number) of the log flush that was in flight at the last step, or 0, and the time from
+        # The ticket (sequence number) of the log flush that was in flight at the last poll, or 0, and the time from
         # which that flush counts as stalled.
         self._flush, self._stalled_at_s = 0, math.inf
-        self._stepped_s = self._transferred_s = -math.inf
+        self._polled_s = self._transferred_s = -math.inf
 
     @property
     def health(self) -> int:
@@ -64,17 +64,18 @@ class Readiness:
             return cluster_pb2.NODE_HEALTH_BEHIND
         return cluster_pb2.NODE_HEALTH_SERVING
 
-    def step(self, now_s: float) -> float | None:
+    def poll(self, now_s: float) -> float | None:
         """Checks the disk, and starts a probe or a leadership transfer if one is due.
 
-        Returns 0.0 if it started one, so that the engine steps again at once to send the messages, and otherwise None.
+        Returns 0.0 if it started one, so that the engine is polled again at once to send the messages, and otherwise
+        None.
         """
-        # A node must probe again after it has lost its quorum, and after a long gap between steps. Such a gap means
+        # A node must probe again after it has lost its quorum, and after a long gap between polls. Such a gap means
         # that the process was suspended. The old messages in its sockets would then make it look up to date with an
         # idle leader.
-        if not self._replica.has_quorum or now_s > self._stepped_s + STALLED_AFTER_S:
+        if not self._replica.has_quorum or now_s > self._polled_s + STALLED_AFTER_S:
             self._probes_needed = max(self._probes_needed, 1)
-        self._stepped_s = now_s
+        self._polled_s = now_s
         self._watch_disk(now_s)
         has_transferred, reads = self._transfer_leadership(now_s), self._read(now_s)
         return 0.0 if has_transferred or reads else None
@@ -104,7 +105,7 @@ class Readiness:
         if self._is_reading or not (self._probes_needed or has_new_commits) or not replica.has_quorum:
             return False
         # The probe is a linearizable read. If it is refused because too many reads are waiting, the node's health stays
-        # unchanged, and the next step tries again.
+        # unchanged, and the next poll tries again.
         with suppress(TooManyRequests):
             replica.read_barrier(self._on_read)
             self._is_reading, self._read_commit, self._read_at_s = True, commit_index, now_s + READ_EVERY_S

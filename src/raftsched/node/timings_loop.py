@@ -11,7 +11,7 @@ from raftsched.model import levels
 from raftsched.state.commands.record_timings import MAX_QUEUES
 from raftsched.state.machine import Machine
 
-# The interval between proposals. The engine steps at least once a second anyway, so this loop adds no wake-ups.
+# The interval between proposals. The engine is polled at least once a second anyway, so this loop adds no wake-ups.
 EVERY_S = 5.0
 # The timeout outlasts an election. After it the times are dropped. The history's counts of executions stay correct,
 # because the state machine keeps those itself.
@@ -19,7 +19,7 @@ _TIMEOUT_S = 60.0
 
 
 class TimingsLoop:
-    """The engine steps this loop on every node.
+    """The engine polls this loop on every node.
 
     Commands are numbered from `first_batch`, and the state machine ignores a repeated number as a duplicate. So
     `first_batch` must be far from the numbers of other nodes and of earlier processes.
@@ -32,21 +32,21 @@ class TimingsLoop:
         self._batches = count(first_batch)
         self._not_before_s = 0.0
 
-    def step(self, now_s: float, *, is_draining: bool) -> None:
+    def poll(self, now_s: float, *, is_draining: bool) -> None:
         """Proposes the new measurements if the interval has passed, or at once during a graceful stop."""
         if not self._timings or (now_s < self._not_before_s and not is_draining):
             return
         self._not_before_s = now_s + EVERY_S
-        steps = self._timings.take()
+        buckets = self._timings.take()
         if self._machine.level < levels.LEVEL_3:
             return
-        for step_ms, by_queue in steps.items():
+        for bucket_ms, by_queue in buckets.items():
             names = list(by_queue)
             for start in range(0, len(names), MAX_QUEUES):
                 queues = names[start : start + MAX_QUEUES]
                 record = command_pb2.RecordTimings(
                     batch=next(self._batches),
-                    step_ms=step_ms,
+                    bucket_ms=bucket_ms,
                     queues=queues,
                     figures=[by_queue[name].pack() for name in queues],
                 )

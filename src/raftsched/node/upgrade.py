@@ -41,7 +41,7 @@ class Upgrade:
         self._behind_since_s: dict[int, float] = {}
         transport.set_release(own.at_level(self._level))
 
-    def step(self, now_s: float) -> float | None:
+    def poll(self, now_s: float) -> float | None:
         """Appends SetLevel if this node leads and all members are ready.
 
         Returns 0.0 if it did, so that the core thread's loop runs again without sleeping, and otherwise None.
@@ -60,13 +60,13 @@ class Upgrade:
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
-        steps = [next_level]
+        new_levels = [next_level]
         # Level 2 did not record which workflows are paused. At level 3 a migration guesses that from their steps'
         # states, but at level 4 it also checks the audit trail (state/commands/pause_migration.py). The migration runs
         # at the end of an entry, so a cluster that can reach both levels does so in one entry.
         if next_level == levels.LEVEL_3 and all(one and one.highest >= levels.LEVEL_4 for one in releases.values()):
-            steps.append(levels.LEVEL_4)
-        if not self._replica.append_level([_set_level(level) for level in steps]):
+            new_levels.append(levels.LEVEL_4)
+        if not self._replica.append_level([_set_level(level) for level in new_levels]):
             return None
         self._proposed = (self._replica.term, next_level)
         return 0.0

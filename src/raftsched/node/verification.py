@@ -223,7 +223,7 @@ class Verifications:
 class VerifyTimer:
     """Makes the leader start a verification periodically, to find a corrupt node while a majority is still intact.
 
-    The engine steps this timer at least once a second while this node leads. `every_ms` 0 disables it.
+    The engine polls this timer at least once a second while this node leads. `every_ms` 0 disables it.
     """
 
     def __init__(
@@ -236,7 +236,7 @@ class VerifyTimer:
         self._clock = clock
         self._started_s = self._check_at_s = clock.monotonic()
 
-    def step(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         if not self._every_ms or now_s < self._check_at_s:
             return
         self._check_at_s = now_s + TIMER_CHECK_EVERY_S

@@ -42,7 +42,7 @@ from raftsched.client.errors import (
     Unauthenticated,
     Unavailable,
 )
-from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.fields import as_duration
 from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
@@ -371,9 +371,9 @@ def _error_text(error: RaftschedError) -> str:
 
 
 def _positive(value: timedelta | float, field: str) -> timedelta:
-    if not (span := as_span(value, field)):
+    if not (duration := as_duration(value, field)):
         raise InvalidField("must be longer than 0", field=field)
-    return span
+    return duration
 
 
 def _require_set_aside(was_found: bool, row_id: int) -> None:

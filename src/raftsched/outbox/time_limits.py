@@ -89,10 +89,10 @@ def _keep_phase(job: job_pb2.Job, waited_ms: int) -> None:
         job.start_delay.FromMilliseconds(left_ms if left_ms > 0 else left_ms % every_ms or 1)
 
 
-def _shorten(span: Duration, by_ms: int, at_least_ms: int = 0) -> None:
+def _shorten(duration: Duration, by_ms: int, at_least_ms: int = 0) -> None:
     if deducted_ms := _whole_seconds_ms(by_ms):
-        span.FromMilliseconds(max(at_least_ms, span.ToMilliseconds() - deducted_ms))
+        duration.FromMilliseconds(max(at_least_ms, duration.ToMilliseconds() - deducted_ms))
 
 
-def _whole_seconds_ms(span_ms: int) -> int:
-    return span_ms - span_ms % SECOND_MS
+def _whole_seconds_ms(length_ms: int) -> int:
+    return length_ms - length_ms % SECOND_MS

@@ -127,7 +127,7 @@ class ChangeRequests:
         else:
             self._finish(pending, error)
 
-    def step(self, *, leader: int, applied_index: int, is_member: bool, now_s: float) -> None:
+    def poll(self, *, leader: int, applied_index: int, is_member: bool, now_s: float) -> None:
         """Finishes the requests that have taken effect on this node, and fails those that are past their deadline."""
         for pending in list(self._pending):
             request = pending.request

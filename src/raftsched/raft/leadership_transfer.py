@@ -54,7 +54,7 @@ class LeadershipTransfer:
         logger.info("transferring leadership", extra={"to": target, "term": self._consensus.term})
         return True
 
-    def step(self, now_s: float, *, may_lead: bool) -> None:
+    def poll(self, now_s: float, *, may_lead: bool) -> None:
         """Sends TimeoutNow once the target has caught up, and aborts the transfer after an election timeout.
 
         After an abort the leader resumes, or steps down if `may_lead` is false, which means that its clock is not

@@ -96,7 +96,7 @@ class MembershipChanges:
     def finish(self, now_s: float) -> None:
         if not self.requests:
             return
-        self.requests.step(
+        self.requests.poll(
             leader=self._consensus.leader_id or 0,
             applied_index=self._machine.applied_index,
             is_member=self._roster.is_member,

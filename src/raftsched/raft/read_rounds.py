@@ -24,7 +24,7 @@ class ReadRounds:
             resend_after_s=shared.config.election_timeout_min_ms / 1000,
         )
 
-    def step(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         """Starts a round on a leader, or requests a read index on a follower, if reads need one.
 
         Expires overdue reads.

@@ -59,7 +59,7 @@ class Recovery:
         self._responded = {self._config.node_id}
         # The barrier command closes a worker session that does not exist, which changes nothing.
         self._barrier = command_pb2.Command(close_session={"session": number}).SerializeToString()
-        # Whether the next step is to send the barrier to the leader, and whether this process has applied its barrier.
+        # Whether the next poll is to send the barrier to the leader, and whether this process has applied its barrier.
         self._wants_barrier = self._has_barrier = False
         # The monotonic times of the next term query, and of the one warning about missing members.
         self._query_at_s = -math.inf
@@ -113,7 +113,7 @@ class Recovery:
     def due_s(self) -> float:
         return self._query_at_s if self.waits_for else math.inf
 
-    def step(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         """Sends the term queries and the barrier when they are due.
 
         Raises InvalidField if this node has bootstrapped a cluster of its own, and another cluster claims it as a

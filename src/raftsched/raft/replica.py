@@ -421,7 +421,7 @@ class Replica:
         self._background.poll()
         has_committed = self._replicate(now_s)
         is_idle = not (self._apply_one() and self._can_apply())
-        self._commits.step(self._clock.monotonic(), is_idle=is_idle)
+        self._commits.poll(self._clock.monotonic(), is_idle=is_idle)
         self._snapshots.compact_log()
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
@@ -434,18 +434,18 @@ class Replica:
         """Does the part of a tick that does not touch the state. Returns whether its flush has committed an entry."""
         log = self._log
         self._wire.release_flushed()
-        self._recovery.step(now_s)
+        self._recovery.poll(now_s)
         self._changes.send_requests(now_s)
         self._tick_consensus(now_s)
         if self.is_leader:
             self._propose()
-            self._reads.step(now_s)
+            self._reads.poll(now_s)
             self._replication.send(now_s)
-            self._leadership_transfer.step(now_s, may_lead=self._elections.may_lead)
+            self._leadership_transfer.poll(now_s, may_lead=self._elections.may_lead)
         else:
             self._forwarding.send(now_s)
-            self._reads.step(now_s)
-        self._snapshots.step(now_s)
+            self._reads.poll(now_s)
+        self._snapshots.poll(now_s)
         # Sending comes first, so that the followers' disks work in parallel with this node's flush, and with applying.
         self._transport.flush()
         durable_index = log.durable_index

@@ -95,7 +95,7 @@ class SnapshotSender:
         # A lower bound on the index of the copy that is being made.
         self._making_from = 0
         # The earliest time to make another copy. `_has_failed` means that the last attempt failed, and makes the next
-        # `step` set that time _AFTER_FAILURE_S ahead.
+        # `poll` set that time _AFTER_FAILURE_S ahead.
         self._retry_at_s = 0.0
         self._has_failed = False
         # Since when there has been no transfer; None while there is one.
@@ -137,7 +137,7 @@ class SnapshotSender:
             self._copy.path.unlink(missing_ok=True)
             self._copy = None
 
-    def step(self, now_s: float, log_base: int) -> None:
+    def poll(self, now_s: float, log_base: int) -> None:
         """Makes or discards the copy as needed, and advances every transfer.
 
         `log_base` is the index of the last compacted entry. An older copy is useless, because the entries that a

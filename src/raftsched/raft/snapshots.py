@@ -100,13 +100,13 @@ class Snapshots:
         if self._replication.progress[peer].mode is Mode.SNAPSHOT:
             self.sender.start(peer, self._clock.monotonic())
 
-    def step(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         if self.sender.is_active:
             # A transfer blocks log compaction, so that of a silent peer is stopped until the peer responds again.
             for peer, progress in self._replication.progress.items():
                 if now_s - progress.responded_s > SILENT_AFTER_S:
                     self.sender.stop(peer)
-        self.sender.step(now_s, self._log.base_index)
+        self.sender.poll(now_s, self._log.base_index)
 
     def _send_chunk(self, peer: int, chunk: peer_pb2.SnapshotChunk) -> bool:
         self._ready[peer] = chunk

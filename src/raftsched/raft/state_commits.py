@@ -60,7 +60,7 @@ class StateCommits:
         self._dirty_since_s = None
         self._last_index = self._safe_index = index
 
-    def step(self, now_s: float, *, is_idle: bool) -> None:
+    def poll(self, now_s: float, *, is_idle: bool) -> None:
         """Commits if a commit is due. `is_idle` means that nothing is left to apply."""
         if self._dirty_since_s is None:
             self._is_requested = False

@@ -107,8 +107,8 @@ class ApplyContext:
         # Keys of jobs whose unfinished executions are listed in the store although their overlap policy does not
         # normally need that, for example after a replay; see rules/executions/unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
-        # Keys of successors: jobs that replaced another job of the same name, and whose overlap policy also counts the
-        # runs of that predecessor.
+        # Packed ids of successors: jobs that replaced another job of the same name, and whose overlap policy also
+        # counts the runs of that predecessor.
         self.successors = self._load_jobs(meta_keys.META_SUCCESSOR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
@@ -199,7 +199,7 @@ class ApplyContext:
             self.suspects.limits_eased(slots)
 
     def _load_jobs(self, prefix: bytes) -> set[bytes]:
-        """Returns the job keys that are stored under this prefix in the `meta` table."""
+        """Returns the packed job ids that are stored under this prefix in the `meta` table."""
         cursor = self.writer.cursor(self.tables.meta)
         jobs = set()
         if cursor.set_range(prefix):

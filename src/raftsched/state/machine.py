@@ -4,8 +4,7 @@ Applying is a pure function of the store and the entry. It reads no clock, uses 
 expression. An invalid command changes nothing and yields Rejected. A violated invariant or a corrupt store raises
 ImpossibleState or StoreCorrupt: the node must then stop, because its state can no longer be trusted.
 
-Machine also offers the reads from which the background loops in `dispatch/` decide what to propose. Some of these speak
-of lanes: a lane is the FIFO subqueue of ready executions with one queue, priority, tenant, handler and concurrency key.
+Machine also offers the reads from which the background loops in `dispatch/` decide what to propose.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands import announce, deadlines, family_walks, pause_migration, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
-from raftsched.state.commands.rewind.steps import begin_rewind
+from raftsched.state.commands.rewind.slices import begin_rewind
 from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of, reclaim_is_due
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
@@ -269,10 +268,10 @@ class Machine:
         if context.is_own:
             effects.results.append((command.request, result))
 
-    def _advance(self, step: Callable[[ApplyContext], None], subject: str) -> None:
+    def _advance(self, advance: Callable[[ApplyContext], None], subject: str) -> None:
         """Does one entry's share of deferred work."""
         try:
-            step(self._context)
+            advance(self._context)
             self._context.flush()
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in {subject}") from error

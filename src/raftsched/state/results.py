@@ -187,7 +187,7 @@ class Upstream:
 
 @dataclass(frozen=True, slots=True)
 class Leased:
-    """The result of Lease: a block of executions under one fencing token, as parallel sequences.
+    """The result of Lease: a lease block of executions under one fencing token, as parallel sequences.
 
     The sequences are empty if nothing was ready. `payloads` is also empty if no execution has a payload.
     """
@@ -202,9 +202,9 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # Each execution's settings, encoded for the worker, and its tenant; see Catalog.kinds. They are copied here because
-    # a profile may be deleted as unused before the block is sent.
-    kinds: Sequence[bytes] = ()
+    # Each execution's settings, encoded for the worker, and its tenant; see Catalog.worker_settings. They are copied
+    # here because a profile may be deleted as unused before the lease block is sent.
+    settings: Sequence[bytes] = ()
     tenants: Sequence[str] = ()
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
@@ -232,11 +232,11 @@ class Renewed:
 
 @dataclass(frozen=True, slots=True)
 class Reclaimed:
-    """The result of one step of Reclaim, which deletes expired executions and jobs, or of Sweep.
+    """The result of one slice of Reclaim, which deletes expired executions and jobs, or of Sweep.
 
     `removed` counts the rows removed, without the rows that belong to them, such as payloads. `done` says whether the
-    step completed a pass over the store, or left nothing that is due. `lag_ms` is how long the oldest check of the
-    expiry index has been due; it is None for a step of a pass.
+    slice completed a pass over the store, or left nothing that is due. `lag_ms` is how long the oldest check of the
+    expiry index has been due; it is None for a slice of a pass.
     """
 
     removed: int

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 SHARDS = 32
-# Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a span of the due index.
+# Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a range of the due index.
 ADJACENT_IDS = 64
 ID_BYTES = 8
 SMALL_ID_BYTES = 4
@@ -50,7 +50,7 @@ def unpack_small_id(key: bytes) -> int:
     return int(_SMALL_ID.unpack(key)[0])
 
 
-# due: (shard u16, due_ms u64, execution u64, job u64) -> a chunk that begins with this entry, see due/spans.py
+# due: (shard u16, due_ms u64, execution u64, job u64) -> a chunk that begins with this entry, see due/ranges.py
 # This is the due index. `execution` is 0 unless the row is a retry. The shard comes first, so a shard's earliest row
 # takes one seek, and its due rows form one range. `execution` comes before `job`, so jobs that are due at the same time
 # are contiguous, with no retry between them.
@@ -131,7 +131,7 @@ def skipped(job: int, scheduled_for_ms: int) -> bytes:
 # overlap queue, a and b are the job and the position in that queue.
 SESSION_EXPIRY = 1
 RUN_TIMEOUT = 2
-# BACKFILL: (when its next step is due, backfill, 0) -> empty
+# BACKFILL: (when its next slice is due, backfill, 0) -> empty
 # DELETION: (when the job was deleted, job, 0) -> the newest of the job's executions that is left to remove u64
 # CANCELLED: (when the job was cancelled, job, 0) -> empty. Retention usually removes a job with its last execution;
 # this row lets it find a job that has none. Only levels 1 to 3 write it.
@@ -139,7 +139,7 @@ START_DEADLINE = 3
 DELETION = 4
 BACKFILL = 5
 CANCELLED = 6
-# CANCELLATION: (when its next step is due, job, 0) -> empty at first, then the next execution to check u64 and, during
+# CANCELLATION: (when its next slice is due, job, 0) -> empty at first, then the next execution to check u64 and, during
 # the first pass, the newest leased execution u64. From level 4 on; see state/commands/cancelled_backlog.py.
 CANCELLATION = 9
 
@@ -256,37 +256,37 @@ EXTRA_KEY = 21
 EXTRA_LAST = 21
 
 
-def extra(job_key: bytes, kind: int) -> bytes:
-    return job_key + bytes((kind,))
+def extra(packed_job: bytes, kind: int) -> bytes:
+    return packed_job + bytes((kind,))
 
 
-def extra_waiting(job_key: bytes, place: int) -> bytes:
+def extra_waiting(packed_job: bytes, place: int) -> bytes:
     """Returns the key of an occurrence in the job's overlap queue. The lowest `place` is the head of the queue."""
-    return extra(job_key, EXTRA_WAITING) + pack_id(place)
+    return extra(packed_job, EXTRA_WAITING) + pack_id(place)
 
 
-def extra_out_of_order(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
+def extra_out_of_order(packed_job: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
     """Returns the key that lists an execution under its scheduled time.
 
     A job's executions are linked in the order in which they fired, which is normally that of their scheduled times.
     These rows find the exceptions, such as a backfill's executions, or those that ran before a rewind of the clock.
     """
-    return extra(job_key, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
+    return extra(packed_job, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
 
 
-def extra_gap(job_key: bytes, execution_key: bytes) -> bytes:
+def extra_gap(packed_job: bytes, execution_key: bytes) -> bytes:
     """Returns the key that bridges a gap in the linked list of a job's executions.
 
     `execution_key` is an execution that retention has removed, and the value is an older one at which the list
     continues.
     """
-    return extra(job_key, EXTRA_GAP) + execution_key
+    return extra(packed_job, EXTRA_GAP) + execution_key
 
 
 # unfinished: (job u64, execution u64) -> empty
 # It lists the unfinished executions of jobs whose overlap policy needs them, and of jobs flagged with META_TRACKED.
-def unfinished(job_key: bytes, execution_key: bytes) -> bytes:
-    return job_key + execution_key
+def unfinished(packed_job: bytes, execution_key: bytes) -> bytes:
+    return packed_job + execution_key
 
 
 # A text that may be too long for a key is stored under its hash.
@@ -317,13 +317,13 @@ def idempotency(namespace: str, key: str) -> bytes:
     return digest_key((namespace.encode(), key.encode()))
 
 
-def trigger(job_key: bytes, key: str) -> bytes:
+def trigger(packed_job: bytes, key: str) -> bytes:
     """Returns the key of a trigger's idempotency key in the table `idempotency`. Its value is rows.TRIGGERED.
 
     It is a hash of three parts, so it cannot collide with a create's key from the function `idempotency`, which has
     two.
     """
-    return digest_key((b"trigger", job_key, key.encode()))
+    return digest_key((b"trigger", packed_job, key.encode()))
 
 
 # Cached, because the same few profiles and schedules recur in most commands.
@@ -363,12 +363,12 @@ NO_INSTANCE = bytes(ID_BYTES)
 WAIT_INSTANCE = slice(8, 16)
 
 
-def instance_list(job_key: bytes, place: int) -> bytes:
-    return job_key + LAST_ID + bytes((place,))
+def instance_list(packed_job: bytes, place: int) -> bytes:
+    return packed_job + LAST_ID + bytes((place,))
 
 
-def excluded_flag(job_key: bytes, first_ms: int, last_ms: int) -> bytes:
-    return job_key + LAST_ID + pack_id(first_ms) + pack_id(last_ms)
+def excluded_flag(packed_job: bytes, first_ms: int, last_ms: int) -> bytes:
+    return packed_job + LAST_ID + pack_id(first_ms) + pack_id(last_ms)
 
 
 def graph_work(number: int) -> bytes:

@@ -27,7 +27,7 @@ JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
 # Slices over several fields, for code that copies or compares them in one step. A new execution's row begins with the
-# job's key, followed by the job's JOB_EXECUTION_HEAD.
+# job's packed id, followed by the job's JOB_EXECUTION_HEAD.
 JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
 JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
@@ -60,12 +60,12 @@ TICKING_STATES = (JOB_WAITING, JOB_AWAITING_TICKS, JOB_PAUSED)
 # A recurring job whose schedule has ended, or that has run max_runs times.
 JOB_COMPLETED = 6
 
-# due: see due/spans.py. An entry's kind says whether it is a one-off's occurrence, a recurring job's tick, or a retry.
+# due: see due/ranges.py. An entry's type says whether it is a one-off's occurrence, a recurring job's tick, or a retry.
 # A row's value begins with the kind of its first entry and a count.
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"
-DUE_KIND = slice(0, 1)
+DUE_ENTRY_TYPE = slice(0, 1)
 DUE_COUNT = 1
 
 # The row of an execution. executions/blocks.py stores these rows, and earlier/executions.py those of levels 1 to 3.

@@ -20,7 +20,7 @@ from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, level_
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
-_FEWEST_STEPS = 4
+_FEWEST_CURSOR_MOVES = 4
 
 
 class _Hash(Protocol):
@@ -89,7 +89,7 @@ class Writer:
 
         Stepping a cursor to the next row costs a third of a lookup.
         """
-        if len(wanted) < _FEWEST_STEPS * len(counts):
+        if len(wanted) < _FEWEST_CURSOR_MOVES * len(counts):
             return self.get_all(table, wanted)
         cursor = self._store.write.cursor(table)
         found: list[bytes] = []

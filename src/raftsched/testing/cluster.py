@@ -13,7 +13,7 @@ import grpc
 
 from raftsched.client.draining import Draining
 from raftsched.client.errors import InvalidField, UnknownName
-from raftsched.client.messages.fields import as_span, require
+from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.task import Task
@@ -259,8 +259,8 @@ class LocalCluster:
 
     def _end_ms(self, until: Until) -> int:
         if not isinstance(until, datetime):
-            span = as_span(until, "until")
-            until = self.now + min(span, _LATEST - self.now)
+            duration = as_duration(until, "until")
+            until = self.now + min(duration, _LATEST - self.now)
         end_ms = _time_ms(until, "until")
         if end_ms < self._node.now_ms:
             raise InvalidField(

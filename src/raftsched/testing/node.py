@@ -74,7 +74,7 @@ class _ThrowawayEngine(Engine):
     _log_type = staticmethod(partial(RaftLog, map_size=_MAP_BYTES, durable=False))
 
 
-class _SteppedCore(Core):
+class _PolledCore(Core):
     """A core without its own thread. Its iterations run on the event loop, until nothing is left to do."""
 
     def __init__(self, config: NodeConfig, clock: _Clock, loop_side: LoopCallbacks) -> None:
@@ -167,7 +167,7 @@ class LocalNode:
         self.loop = asyncio.get_running_loop()
         self._clock = _Clock(now_ms)
         self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))
-        self.core: _SteppedCore = _SteppedCore(config, self._clock, self)
+        self.core: _PolledCore = _PolledCore(config, self._clock, self)
         self._settings = worker_settings(config)
         api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth)
         api.guard.start()

@@ -52,17 +52,17 @@ class AlertRules:
 
 def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     view = machine.view()
-    for job_key, job_row in job_table.scan(view):
-        has_no_alert = not rule.filled_ms and keys.unpack_id(job_key) not in rule.open
+    for packed_job, job_row in job_table.scan(view):
+        has_no_alert = not rule.filled_ms and keys.unpack_id(packed_job) not in rule.open
         watches_runs = rule.message.kind != alert_pb2.ALERT_KIND_RUNS_TOO_LONG
-        if has_no_alert and watches_runs and _has_missed_its_run(machine, job_key, until_ms):
+        if has_no_alert and watches_runs and _has_missed_its_run(machine, packed_job, until_ms):
             return False
         if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
             continue
         last = rows.ExecutionRow.unpack(machine._context.executions.get_all([job_row[rows.JOB_LAST_EXECUTION]])[0])
         if last.previous or last.fired_ms > until_ms or machine.profile(last.profile).namespace != "default":
             continue
-        is_open = keys.unpack_id(job_key) in rule.open
+        is_open = keys.unpack_id(packed_job) in rule.open
         if last.status == ExecutionState.SUCCEEDED and is_open:
             return False
         is_dead = last.status == ExecutionState.DEAD_LETTER and not last.replayed_as
@@ -72,13 +72,13 @@ def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     return True
 
 
-def _has_missed_its_run(machine: Machine, job_key: bytes, until_ms: int) -> bool:
+def _has_missed_its_run(machine: Machine, packed_job: bytes, until_ms: int) -> bool:
     """Whether a one-off job never ran because its upstreams failed, all of which were due by `until_ms`."""
     view = machine.view()
-    job = rows.JobRow.unpack(job_table.get(view, job_key) or b"")
+    job = rows.JobRow.unpack(job_table.get(view, packed_job) or b"")
     if job.state != rows.JOB_UPSTREAM_FAILED or job.last_execution or job.created_ms > until_ms:
         return False
-    wait = Wait.unpack(view.get(view.tables.waits, job_key) or b"")
+    wait = Wait.unpack(view.get(view.tables.waits, packed_job) or b"")
     if wait.recurring or wait.rule == dag.Rule.ANY_FAILED or machine.profile(job.profile).namespace != "default":
         return False
     upstreams = job_table.get_many(view, id_columns.split_ids(wait.upstreams))

@@ -24,7 +24,7 @@ _WAITING = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 
 def small_steps() -> AbstractContextManager[object]:
     """Shrinks the steps of bulk actions, so that faults and other commands interleave with them."""
-    return mock.patch.multiple(bulk_loop, STEP_ITEMS=2, PAUSE_S=0.2)
+    return mock.patch.multiple(bulk_loop, SLICE_ITEMS=2, PAUSE_S=0.2)
 
 
 class BulkWatch:
@@ -39,7 +39,7 @@ class BulkWatch:
 
     @contextmanager
     def applying(self, context: ApplyContext, command: command_pb2.Command) -> Iterator[None]:
-        step = command.bulk_step
+        step = command.bulk_slice
         before = _action(context, step.action) if step.action else None
         dead_letters = context.state.dead_letters
         yield
@@ -64,7 +64,7 @@ class BulkWatch:
             required -= items
 
     def _stepped(
-        self, context: ApplyContext, step: command_pb2.BulkStep, before: bulk_pb2.BulkAction, resolved: int
+        self, context: ApplyContext, step: command_pb2.BulkSlice, before: bulk_pb2.BulkAction, resolved: int
     ) -> None:
         action = _action(context, step.action)
         if before.state != bulk_pb2.BULK_STATE_RUNNING:

@@ -388,7 +388,7 @@ class SimMachine(Machine):
         is_watched = is_first and (command.HasField("update_job") or command.HasField("once"))
         before = history.target_rows(self._context, command) if is_watched else ()
         executions = self._context.state.executions
-        if is_first and (command.HasField("audit") or command.HasField("bulk_step")):
+        if is_first and (command.HasField("audit") or command.HasField("bulk_slice")):
             witness, context = self._witness, self._context
             with witness.audit.applying(context, command), witness.bulk.applying(context, command):
                 super()._apply_command(data, effects)

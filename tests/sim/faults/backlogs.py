@@ -25,7 +25,7 @@ _SMALL = (
     (mixed_lanes, "MOST_MIXED", 12),
     (fire_ahead, "FULL", 4),
     (fire_ahead, "CHUNK_ROWS", 6),
-    (fire_ahead, "STEP_ROWS", 60),
+    (fire_ahead, "SLICE_ROWS", 60),
     (fire_loop, "FIRE_LIMIT", 3),
     (fire_loop, "READY_ENOUGH", 8),
     (fire_loop, "BEHIND_MS", 20),
@@ -44,5 +44,5 @@ def small_backlogs() -> Iterator[None]:
 
 def small_sweeps() -> AbstractContextManager[object]:
     """Makes the sweeps of unused interned rows run back to back, in small steps."""
-    waits = {"SCANNING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_FRUITLESS_STEP_S": 0.0}
+    waits = {"SCANNING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_FRUITLESS_SLICE_S": 0.0}
     return mock.patch.multiple(sweep_loop, LIMIT=60, **waits)

@@ -93,7 +93,7 @@ class SimCore(Core):
         """Runs one iteration, like `Core._iterate` up to `flush`. Returns the seconds until the next one is due."""
         self._wait_s = 0.0
         self._take_calls()
-        wait_s = self._engine.step()
+        wait_s = self._engine.poll()
         self._resolve_commit_waiters()
         self._update_health()
         return wait_s if self._inbox.empty() else 0.0

@@ -198,7 +198,7 @@ class ScriptedCluster:
         self.released: list[int] = []
         self.cancel_answers: list[worker_pb2.CancelAnswer] = []
         # The same list, under the name that scripts outside this repository use.
-        self.answers = self.cancel_answers  # released name
+        self.answers = self.cancel_answers
         # If not empty, every Hello is rejected with this message.
         self.refuse_hello = ""
         # If set, every Hello is rejected with this error, as by a real node.

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Context, InvalidField, Progress, notes, progress
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.notes import Notes
 from raftsched.model import limits
 from raftsched.v1 import worker_pb2
@@ -14,7 +14,7 @@ from raftsched.v1 import worker_pb2
 def context_of(**batch: Any) -> Context:
     leased = worker_pb2.LeaseBatch(execution_ids=[7], job_ids=[1], scheduled_for_ms=[0], kinds=[{}], **batch)
     # Pass the batch through `single`, as the worker does for a handler process.
-    return Context(Block(Block(leased, received_ms=0).single(0), received_ms=0), 0, 0)
+    return Context(LeaseBlock(LeaseBlock(leased, received_ms=0).single(0), received_ms=0), 0, 0)
 
 
 def test_the_size_limits_match_the_clusters() -> None:

@@ -12,7 +12,7 @@ from raftsched.state.memory.ticks import SHORTEST_LOOKBACK, Lookback
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.store import keys
-from raftsched.store.due import spans
+from raftsched.store.due import ranges
 from raftsched.store.meta import meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
@@ -93,7 +93,7 @@ class Views:
         return min(until_ms, self.job_due_ms or until_ms)
 
     def scan_due(self, _shards: Sequence[int], _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
-        return DueLanes(spans.NO_ENTRIES, [], None)
+        return DueLanes(ranges.NO_ENTRIES, [], None)
 
     def full_lanes(self) -> set[bytes]:
         return set()

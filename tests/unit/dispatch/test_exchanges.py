@@ -48,7 +48,7 @@ async def test_an_empty_oversized_or_nested_exchange_is_refused(parts: list[dict
 def test_each_execution_arrives_with_its_kind_and_tenant(
     monkeypatch: pytest.MonkeyPatch, most_known: int | None, sent_at_most: int
 ) -> None:
-    monkeypatch.setattr(worker_messages, "MAX_KNOWN_KINDS", most_known or 0)
+    monkeypatch.setattr(worker_messages, "MAX_KNOWN_SETTINGS", most_known or 0)
     rng, known, table, sent = random.Random(1), {} if most_known else None, [], 0
     for _ in range(100):
         jobs = [(f"h{rng.randrange(12)}", rng.choice(["", "", "acme", "ü"])) for _ in range(rng.randint(1, 4))]

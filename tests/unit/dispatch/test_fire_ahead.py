@@ -24,7 +24,7 @@ from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, START_MS, Node
 
 FULL = 100
 FIRE_LIMIT = 50
-STEP_ROWS = 400
+SLICE_ROWS = 400
 
 
 @pytest.fixture(autouse=True)
@@ -32,7 +32,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shrinks the thresholds, so that a few rows make a backlog."""
     monkeypatch.setattr(lanes, "FULL", FULL)
     monkeypatch.setattr(fire_ahead, "FULL", FULL)
-    monkeypatch.setattr(fire_ahead, "STEP_ROWS", STEP_ROWS)
+    monkeypatch.setattr(fire_ahead, "SLICE_ROWS", SLICE_ROWS)
     monkeypatch.setattr(fire_ahead, "CHUNK_ROWS", 100)
     monkeypatch.setattr(fire_loop, "FIRE_LIMIT", FIRE_LIMIT)
     monkeypatch.setattr(fire_loop, "READY_ENOUGH", FULL // 2)
@@ -82,7 +82,7 @@ class LoopedMachine:
         for step in range(at_most):
             if self.node.job(job).last_execution:
                 return step
-            self.loop.step()
+            self.loop.poll()
         raise AssertionError("it does not fire")
 
     def run_dry(self) -> None:
@@ -90,7 +90,7 @@ class LoopedMachine:
             due_ms = self.node.machine.next_due_ms(ALL_SHARDS)
             if due_ms is None or due_ms > self.clock.wall:
                 return
-            self.loop.step()
+            self.loop.poll()
             self.advance(10)
         raise AssertionError("something that is due does not fire")
 
@@ -124,12 +124,12 @@ def test_another_tenants_job_waits_equally_long_behind_a_backlog_of_any_size(nod
     fires, steps = fires_before_another_tenant(node, backlog)
     # The ordinary Fires until the lane is full, plus the one that names the job.
     assert fires == FULL // FIRE_LIMIT + 1
-    assert steps <= fires + backlog // (STEP_ROWS - 100) + 1
+    assert steps <= fires + backlog // (SLICE_ROWS - 100) + 1
 
 
 def test_a_long_read_past_a_backlog_fires_the_rows_behind_it_in_order_and_in_bounded_commands(node: Node) -> None:
     limit_tenant(node, "a")
-    node.create(FULL + STEP_ROWS, due_ms=START_MS, tenant="a")
+    node.create(FULL + SLICE_ROWS, due_ms=START_MS, tenant="a")
     jobs = [job for tenant in "bcde" for job in node.create(70, due_ms=START_MS + 1_000, tenant=tenant)]
     looped = LoopedMachine(node)
     looped.advance(1_000)
@@ -163,7 +163,7 @@ def test_a_second_backlog_is_still_served_while_the_ordinary_fire_is_idle(
     session = node.open_session(ttl_ms=3_600_000)
     for _ in range(50):
         for _ in range(15):
-            looped.loop.step()
+            looped.loop.poll()
         node.lease(session, 20)
         looped.advance(200)
     assert node.execution(node.job(second[-1]).last_execution).attempt == 1
@@ -186,7 +186,7 @@ def test_nothing_is_scanned_when_there_is_only_one_lane(node: Node, monkeypatch:
     monkeypatch.setattr(type(node.machine), "scan_due", lambda *arguments: looks.append(arguments))
     for _ in range(100):
         looped.advance(BEHIND_MS)
-        looped.loop.step()
+        looped.loop.poll()
         node.lease(session, 40)
     assert node.machine.counters.leased == 1_000
     assert looks == []
@@ -217,7 +217,7 @@ def test_a_lane_is_no_longer_skipped_once_firing_has_caught_up(node: Node) -> No
     assert looped.ahead() == 1
     session = node.open_session(ttl_ms=3_600_000)
     node.lease(session, 305)
-    looped.loop.step()
+    looped.loop.poll()
     node.create(300, due_ms=looped.clock.wall, tenant="b")
     node.create(20, due_ms=looped.clock.wall + 1, tenant="a")
     looped.advance(1_000)
@@ -240,7 +240,7 @@ def test_a_lane_that_is_no_longer_dominant_is_fired_ahead(node: Node) -> None:
     looped = LoopedMachine(node)
     while not node.job(job).last_execution:
         looped.advance(50)
-        looped.loop.step()
+        looped.loop.poll()
     assert looped.ahead() == 1
     assert node.job(job).last_execution < 1_000
 
@@ -266,7 +266,7 @@ def test_the_rows_of_a_lost_command_are_picked_again(node: Node) -> None:
     looped = LoopedMachine(node)
     looped.advance(1_000)
     for _ in range(FULL // FIRE_LIMIT):
-        looped.loop.step()
+        looped.loop.poll()
     looped.lose_next = True
     looped.steps_until_fired(jobs[0])
     assert looped.ahead() == 2
@@ -292,11 +292,11 @@ def test_without_workers_nothing_is_fired_ahead(node: Node) -> None:
     looped = LoopedMachine(node)
     looped.advance(1_000)
     for _ in range(3):
-        looped.loop.step()
+        looped.loop.poll()
     looped.loop._served_queues = tuple
     for _ in range(50):
         looped.advance(100)
-        looped.loop.step()
+        looped.loop.poll()
     assert len(looped.commands) == FULL // FIRE_LIMIT
 
 
@@ -319,7 +319,7 @@ def test_within_a_lane_the_older_second_goes_first(
         session = node.open_session(ttl_ms=3_600_000)
         for by_ms, leased in steps:
             looped.advance(by_ms)
-            looped.loop.step()
+            looped.loop.poll()
             node.now_ms = looped.clock.wall
             if leased:
                 node.lease(session, leased)
@@ -327,7 +327,7 @@ def test_within_a_lane_the_older_second_goes_first(
         for _ in range(1_000):
             if node.machine.next_due_ms(ALL_SHARDS) is None:
                 break
-            looped.loop.step()
+            looped.loop.poll()
             node.lease(session, FULL)
             looped.advance(10)
         assert node.machine.next_due_ms(ALL_SHARDS) is None

@@ -24,39 +24,39 @@ def make(views: Views, *served: str) -> tuple[FireLoop, Submitted, ManualClock]:
 
 def test_it_sleeps_until_the_next_row_is_due() -> None:
     loop, submitted, clock = make(Views(due_ms=1_000_250), "default")
-    assert loop.step() == 0.25
+    assert loop.poll() == 0.25
     assert submitted.commands == []
     clock.wall += 250
-    assert loop.step() is None
+    assert loop.poll() is None
     assert submitted.commands == [command_pb2.Command(fire=command_pb2.Fire(shards=range(32), limit=2_000))]
 
 
 def test_it_needs_no_call_while_nothing_is_due() -> None:
     loop, submitted, _ = make(Views(), "default")
-    assert loop.step() is None
+    assert loop.poll() is None
     assert submitted.commands == []
 
 
 def test_it_fires_only_its_own_shards() -> None:
     loop, submitted, _ = make(Views(due_ms=0, shard_owners=(2, 1, 1, *(3,) * 29)), "default")
-    loop.step()
+    loop.poll()
     assert list(submitted.commands[0].fire.shards) == [1, 2]
 
 
 def test_a_node_without_shards_fires_nothing() -> None:
     loop, submitted, _ = make(Views(due_ms=0, shard_owners=(2,) * 32), "default")
-    assert loop.step() is None
+    assert loop.poll() is None
     assert submitted.commands == []
 
 
 def test_one_fire_is_in_flight_at_a_time() -> None:
     views = Views(due_ms=0)
     loop, submitted, _ = make(views, "default")
-    loop.step()
-    loop.step()
+    loop.poll()
+    loop.poll()
     assert len(submitted.commands) == 1
     submitted.resolve(Fired(count=2_000, more=True))
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
@@ -65,20 +65,20 @@ def test_one_fire_is_in_flight_at_a_time() -> None:
 )
 def test_a_trickle_fires_in_batches_only_while_no_worker_needs_it(served: list[str], more: bool, waits: bool) -> None:
     loop, submitted, _ = make(Views(due_ms=0, ready_by_queue={"busy": BACKLOG_FROM}), *served)
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=1, more=more))
-    assert loop.step() == (pytest.approx(BACKLOG_WAIT_S) if waits else None)
+    assert loop.poll() == (pytest.approx(BACKLOG_WAIT_S) if waits else None)
     assert len(submitted.commands) == (1 if waits else 2)
 
 
 def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": BACKLOG_FROM})
     loop, submitted, _ = make(views, "default")
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=1, more=False))
-    assert loop.step() == pytest.approx(BACKLOG_WAIT_S)
+    assert loop.poll() == pytest.approx(BACKLOG_WAIT_S)
     views.ready_by_queue = {"default": 0}
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
@@ -90,116 +90,116 @@ def test_a_trickle_stops_waiting_when_the_backlog_is_gone() -> None:
 def test_close_retries_fire_together(only_retries: bool, more: bool, next_ms: int, wait_s: float | None) -> None:
     views = Views(due_ms=0, now_ms=1_000_010)
     loop, submitted, _ = make(views, "default")
-    loop.step()
+    loop.poll()
     views.due_ms = 1_000_000 + next_ms
     submitted.resolve(Fired(count=1, more=more, only_retries=only_retries))
     views.due_ms = views.now_ms = 1_000_011
     views.applied_index += 1
-    assert loop.step() == pytest.approx(wait_s)
+    assert loop.poll() == pytest.approx(wait_s)
     assert len(submitted.commands) == (1 if wait_s else 2)
 
 
 def test_a_job_does_not_wait_with_the_retries_before_it() -> None:
     views = Views(due_ms=1_000_000, now_ms=1_000_000)
     loop, submitted, clock = make(views, "default")
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=1, more=False, only_retries=True))
     clock.wall += 10
-    assert loop.step() == pytest.approx(0.04)
+    assert loop.poll() == pytest.approx(0.04)
     views.job_due_ms, views.applied_index = 1_000_020, views.applied_index + 1
-    assert loop.step() == pytest.approx(0.01)
+    assert loop.poll() == pytest.approx(0.01)
     clock.wall += 10
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
 def test_retries_do_not_wait_for_a_clock_that_was_set_back() -> None:
     views = Views(due_ms=0, now_ms=1_000_000)
     loop, submitted, clock = make(views, "default")
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=1, more=False, only_retries=True))
     views.now_ms = clock.wall = 500_000
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
 def test_a_lost_fire_does_not_stop_the_loop() -> None:
     loop, submitted, clock = make(Views(due_ms=0), "default")
-    loop.step()
+    loop.poll()
     submitted.resolve(Rejected(OutcomeUnknown()))
     clock.now_s += CLOCK_BEHIND_WAIT_S
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
 def test_a_node_whose_clock_is_ahead_waits_for_the_replicated_clock_without_spinning() -> None:
     loop, submitted, clock = make(Views(due_ms=1_000_000), "default")
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=0, more=False))
-    wait_s = loop.step()
+    wait_s = loop.poll()
     assert wait_s is not None
     assert 0 < wait_s <= CLOCK_BEHIND_WAIT_S
     assert len(submitted.commands) == 1
     clock.now_s += CLOCK_BEHIND_WAIT_S
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 2
 
 
 def test_a_replicated_clock_ahead_of_this_node_is_followed() -> None:
     loop, submitted, _ = make(Views(due_ms=2_000_000, now_ms=2_000_000), "default")
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 1
 
 
 def test_it_waits_while_workers_have_enough() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": READY_ENOUGH})
     loop, submitted, _ = make(views, "default")
-    assert loop.step() is None
+    assert loop.poll() is None
     assert submitted.commands == []
     views.ready_by_queue = {"default": READY_ENOUGH - 1}
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 1
 
 
 def test_a_queue_that_is_full_or_unserved_does_not_hold_up_another() -> None:
     views = Views(due_ms=0, ready_by_queue={"slow": READY_ENOUGH, "unserved": 10 * READY_ENOUGH})
     loop, submitted, _ = make(views, "slow", "fast")
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 1
 
 
 def test_without_any_worker_it_stops_at_a_bounded_backlog() -> None:
     views = Views(due_ms=0, ready_by_queue={"a": READY_ENOUGH // 2})
     loop, submitted, _ = make(views)
-    loop.step()
+    loop.poll()
     submitted.resolve(Fired(count=1, more=True))
     views.ready_by_queue = {"a": READY_ENOUGH // 2, "b": READY_ENOUGH // 2}
-    assert loop.step() is None
+    assert loop.poll() is None
     assert len(submitted.commands) == 1
 
 
 def test_throttled_executions_do_not_keep_others_from_becoming_ready() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": 100 * READY_ENOUGH}, leasable_by_queue={"default": 0})
     loop, submitted, _ = make(views, "default")
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 1
 
 
 def test_a_queue_with_several_lanes_is_fired_beyond_the_usual_backlog() -> None:
     views = Views(due_ms=0, ready_by_queue={"default": 10 * READY_ENOUGH}, shared={"default"})
     loop, submitted, _ = make(views, "default")
-    loop.step()
+    loop.poll()
     assert len(submitted.commands) == 1
     views = Views(due_ms=0, ready_by_queue={"default": READY_ENOUGH_SHARED}, shared={"default"})
     loop, submitted, _ = make(views, "default")
-    assert loop.step() is None
+    assert loop.poll() is None
     assert submitted.commands == []
 
 
 def test_fires_are_larger_while_they_are_light_and_more_is_due() -> None:
     loop, submitted, _ = make(Views(due_ms=0), "default")
-    loop.step()
+    loop.poll()
     for more, is_light in ((True, True), (True, False), (False, True)):
         submitted.resolve(Fired(2_000, more, is_light))
-        loop.step()
+        loop.poll()
     assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 2_000, 2_000]

@@ -39,7 +39,7 @@ class Setup:
     def limits(self) -> list[int]:
         return [share.limit for command in self.submitted.commands for share in command.lease_many.shares]
 
-    def step(self) -> float | None:
+    def poll(self) -> float | None:
         """Proposes a plan, and returns the seconds until the next is due."""
         for proposal in self.planner.plan():
             self.submitted(*proposal)
@@ -48,14 +48,14 @@ class Setup:
 
 def test_without_credit_nothing_is_leased() -> None:
     setup = Setup()
-    setup.step()
+    setup.poll()
     assert setup.submitted.commands == []
 
 
 def test_credit_becomes_a_lease_for_its_session_and_queues() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
-    setup.step()
+    setup.poll()
     lease = setup.submitted.commands[0].lease_many
     assert (lease.shares[0].session, list(lease.queues), lease.shares[0].limit) == (7, ["default"], 10)
 
@@ -64,60 +64,60 @@ def test_without_ready_executions_in_its_queues_nothing_is_leased() -> None:
     setup = Setup(ready=0)
     setup.views.ready_by_queue["other"] = 5
     setup.planner.credit(1, 10)
-    assert setup.step() is None
+    assert setup.poll() is None
     assert setup.submitted.commands == []
 
 
 def test_credit_is_a_running_total_so_repeating_it_grants_nothing() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
-    setup.step()
+    setup.poll()
     setup.submitted.resolve(leased(10))
     setup.planner.credit(1, 10)
     setup.planner.credit(1, 5)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [10]
     setup.planner.credit(1, 14)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [10, 4]
 
 
 def test_withdrawn_credit_is_not_leased_until_it_is_granted_again() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
-    setup.step()
+    setup.poll()
     setup.planner.credit(1, 0, withdraw=True)
     setup.submitted.resolve(leased(4))
-    setup.step()
+    setup.poll()
     assert (setup.limits(), setup.granted) == ([10], [leased(4)])
     setup.planner.credit(1, 5)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [10, 1]
 
 
 def test_credit_that_a_lease_did_not_use_remains() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
-    setup.step()
+    setup.poll()
     setup.submitted.resolve(leased(4))
-    setup.step()
+    setup.poll()
     assert setup.limits() == [10, 6]
 
 
 def test_a_large_credit_is_leased_in_parts() -> None:
     setup = Setup()
     setup.planner.credit(1, 10 * LEASE_LIMIT)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [LEASE_LIMIT]
     setup.submitted.resolve(leased(LEASE_LIMIT))
-    setup.step()
+    setup.poll()
     assert setup.limits() == [LEASE_LIMIT, LEASE_LIMIT]
 
 
 def test_grants_reach_their_stream() -> None:
     setup = Setup()
     setup.planner.credit(1, 3)
-    setup.step()
+    setup.poll()
     setup.submitted.resolve(leased(3))
     assert setup.granted == [leased(3)]
 
@@ -125,7 +125,7 @@ def test_grants_reach_their_stream() -> None:
 def test_a_grant_for_a_closed_stream_is_released() -> None:
     setup = Setup()
     setup.planner.credit(1, 2)
-    setup.step()
+    setup.poll()
     setup.planner.close(1)
     setup.submitted.resolve(leased(2, token=77))
     assert setup.granted == []
@@ -137,24 +137,24 @@ def test_a_grant_for_a_closed_stream_is_released() -> None:
 def test_after_an_empty_grant_it_waits_a_moment_instead_of_spinning() -> None:
     setup = Setup()
     setup.planner.credit(1, 5)
-    setup.step()
+    setup.poll()
     setup.submitted.resolve(leased(0))
-    wait_s = setup.step()
+    wait_s = setup.poll()
     assert wait_s is not None
     assert 0 < wait_s <= EMPTY_WAIT_S
     assert setup.limits() == [5]
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.step()
+    setup.poll()
     assert setup.limits() == [5, 5]
 
 
 def test_a_lost_lease_command_does_not_keep_the_stream_waiting_for_ever() -> None:
     setup = Setup()
     setup.planner.credit(1, 5)
-    setup.step()
+    setup.poll()
     setup.submitted.resolve(Rejected(OutcomeUnknown()))
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.step()
+    setup.poll()
     assert setup.limits() == [5, 5]
 
 
@@ -162,7 +162,7 @@ def test_a_draining_node_leases_nothing_more() -> None:
     setup = Setup()
     setup.planner.credit(1, 5)
     setup.planner.stop()
-    setup.step()
+    setup.poll()
     assert setup.submitted.commands == []
 
 
@@ -170,7 +170,7 @@ def test_whatever_credit_a_stream_gives_its_grants_and_its_weight_are_bounded() 
     setup = Setup()
     setup.planner.credit(1, 2**64 - 1)
     assert setup.planner.capacity == MAX_FREE_CREDIT
-    setup.step()
+    setup.poll()
     assert setup.limits() == [LEASE_LIMIT]
 
 
@@ -178,7 +178,7 @@ def test_the_weight_of_a_node_does_not_grow_with_what_its_workers_have_done() ->
     setup = Setup()
     for total in range(10, 1_000, 10):
         setup.planner.credit(1, total)
-        setup.step()
+        setup.poll()
         setup.submitted.resolve(leased(10))
     assert setup.planner.capacity == 10
 
@@ -187,10 +187,10 @@ def test_throttled_executions_are_not_asked_for_until_an_entry_is_applied() -> N
     setup = Setup()
     setup.views.leasable_by_queue = {"default": 0}
     setup.planner.credit(1, 5)
-    assert setup.step() is None
+    assert setup.poll() is None
     assert setup.submitted.commands == []
     setup.views.leasable_by_queue = {"default": 1}
-    setup.step()
+    setup.poll()
     assert setup.limits() == [5]
 
 
@@ -199,10 +199,10 @@ def test_rate_limited_executions_are_asked_for_at_the_refill_time() -> None:
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall + 250}
     setup.planner.credit(1, 5)
-    assert setup.step() == 0.25
+    assert setup.poll() == 0.25
     assert setup.submitted.commands == []
     setup.clock.wall += 250
-    setup.step()
+    setup.poll()
     assert setup.limits() == [5]
 
 
@@ -211,14 +211,14 @@ def test_a_node_backs_off_after_another_node_wins_a_refill() -> None:
     setup.views.leasable_by_queue = {"default": 0}
     setup.views.refill_by_queue = {"default": setup.clock.wall}
     setup.planner.credit(1, 5)
-    setup.step()
+    setup.poll()
     setup.another_node_leases_the_refill()
     setup.submitted.resolve(leased(0))
-    assert setup.step() == pytest.approx(REFILL_WAIT_S)
+    assert setup.poll() == pytest.approx(REFILL_WAIT_S)
     # Executions that become leasable meanwhile do not wait for the backoff.
     setup.views.leasable_by_queue = {"default": 1}
     setup.clock.now_s += EMPTY_WAIT_S
-    setup.step()
+    setup.poll()
     assert setup.limits() == [5, 5]
 
 
@@ -229,7 +229,7 @@ def test_a_stream_waits_for_the_first_of_its_queues() -> None:
     setup.views.refill_by_queue = {"default": setup.clock.wall + 250}
     setup.planner.open(2, 7, ["default", "fast"], setup.granted.append)
     setup.planner.credit(2, 4)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [4]
 
 
@@ -239,7 +239,7 @@ def test_the_order_of_a_streams_queues_rotates() -> None:
     setup.planner.open(2, 8, ["busy", "mail"], setup.granted.append)
     setup.planner.credit(2, 100)
     for _ in range(3):
-        setup.step()
+        setup.poll()
         setup.submitted.resolve(leased(10))
     first = [command.lease_many.queues[0] for command in setup.submitted.commands]
     assert first == ["busy", "mail", "busy"]
@@ -267,7 +267,7 @@ def test_entries_steps_and_workers_that_leave_cost_the_same_however_many_others_
         CountedName.count = 0
         for ready in (0, 1):
             setup.views.ready_by_queue["default"] = ready
-            setup.step()
+            setup.poll()
         assert setup.limits() == [1]
         setup.planner.close(2)
         looked.append(CountedName.count)
@@ -280,14 +280,14 @@ def test_a_queue_costs_nothing_until_it_has_both_work_and_credit(ready: int, cre
     setup.views.ready_by_queue["mail"] = ready
     setup.planner.open(2, 7, [CountedName("mail")], setup.granted.append)
     setup.planner.credit(2, credit)
-    setup.step()
+    setup.poll()
     CountedName.count = 0
-    setup.step()
+    setup.poll()
     assert (CountedName.count, setup.limits()) == (0, [])
     setup.views.ready_by_queue["mail"] = 1
     if not credit:
         setup.planner.credit(2, 1)
-    setup.step()
+    setup.poll()
     assert setup.limits() == [1]
 
 
@@ -302,7 +302,7 @@ def fleet(ready: int, credits_and_prefetches: list[tuple[int, int]]) -> Setup:
 
 def test_one_command_asks_for_streams_until_their_free_slots_suffice() -> None:
     setup = fleet(12, [(30, 30), (10, 2), (8, 0), (9, 0)])
-    setup.step()
+    setup.poll()
     (command,) = setup.submitted.commands
     assert [(one.limit, one.prefetch) for one in command.lease_many.shares] == [(30, 30), (10, 2), (8, 0)]
 

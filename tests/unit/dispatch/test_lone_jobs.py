@@ -41,7 +41,7 @@ def create(engine: Engine, *, in_ms: int = 0, **settings: str) -> tuple[int, Job
     engine.submit_for_caller(
         command, 1, lambda result: found.append(read_created(engine.machine.view(), result)), timeout_s=60
     )
-    engine.rounds.step()
+    engine.rounds.poll()
     proposed = engine.proposals_pending - before
     run_until(engine, lambda: bool(found))
     assert found[0] is not None

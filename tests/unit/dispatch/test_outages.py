@@ -43,7 +43,7 @@ def create(node: Node, count: int = 1, **settings: Any) -> list[int]:
 
 def proposed(node: Node) -> list[command_pb2.ExtendTicks]:
     submitted = Submitted()
-    TickLoop(machine=node.machine, submit=submitted, clock=ManualClock(wall=node.now_ms), on_result=lambda: None).step()
+    TickLoop(machine=node.machine, submit=submitted, clock=ManualClock(wall=node.now_ms), on_result=lambda: None).poll()
     return [command.extend_ticks for command in submitted.commands]
 
 

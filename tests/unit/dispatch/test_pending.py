@@ -54,17 +54,17 @@ def test_a_command_without_result_is_proposed_again_under_the_same_number(
     table: PendingTable, proposer: Proposer
 ) -> None:
     table.submit(tick(), 1, lambda _result: None, now_s=0, timeout_s=5)
-    assert table.step(REPROPOSE_AFTER_S / 2) == REPROPOSE_AFTER_S
+    assert table.poll(REPROPOSE_AFTER_S / 2) == REPROPOSE_AFTER_S
     assert len(proposer.proposed) == 1
-    table.step(REPROPOSE_AFTER_S)
+    table.poll(REPROPOSE_AFTER_S)
     assert [command.request for command in proposer.proposed] == [100, 100]
 
 
 def test_after_the_deadline_the_outcome_is_unknown(table: PendingTable) -> None:
     results: list[Result] = []
     table.submit(tick(), 1, results.append, now_s=0, timeout_s=0.5)
-    assert table.step(0) == 0.5
-    assert table.step(0.5) is None
+    assert table.poll(0) == 0.5
+    assert table.poll(0.5) is None
     (result,) = results
     assert isinstance(result, Rejected)
     assert isinstance(result.error, OutcomeUnknown)
@@ -92,10 +92,10 @@ def test_a_full_replica_does_not_drop_what_was_proposed_before(table: PendingTab
     results: list[Result] = []
     table.submit(tick(), 1, results.append, now_s=0, timeout_s=5)
     proposer.full = True
-    table.step(REPROPOSE_AFTER_S)
+    table.poll(REPROPOSE_AFTER_S)
     assert results == []
     proposer.full = False
-    table.step(2 * REPROPOSE_AFTER_S)
+    table.poll(2 * REPROPOSE_AFTER_S)
     assert len(proposer.proposed) == 2
 
 
@@ -142,5 +142,5 @@ def test_a_retry_waits_until_the_entries_that_may_have_the_command_are_applied()
     )
     table.submit(command_pb2.Command(), 1, lambda _result: None, now_s=0.0, timeout_s=60.0)
     for now_s, copies in ((1.0, 1), (2.0, 1), (3.0, 2)):
-        table.step(now_s)
+        table.poll(now_s)
         assert len(proposed) == copies

@@ -27,14 +27,14 @@ class Bench:
         self.machine, self.submitted, self.clock = Views(reclaim_due=True), Submitted(), ManualClock()
         self.loop = ReclaimLoop(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
 
-    def step(self) -> float | None:
-        return self.loop.step(self.clock.now_s)
+    def poll(self) -> float | None:
+        return self.loop.poll(self.clock.now_s)
 
     def resolve(self, removed: int, *, done: bool = False, lag_ms: int | None = None) -> float | None:
         """Returns the pause after the next step has had this result."""
-        assert self.step() is None
+        assert self.poll() is None
         self.submitted.resolve(Reclaimed(removed, done, lag_ms))
-        wait_s = self.step()
+        wait_s = self.poll()
         if wait_s is not None:
             self.clock.now_s += wait_s
         return wait_s
@@ -42,7 +42,7 @@ class Bench:
 
 def test_a_step_carries_the_leaders_settings() -> None:
     bench = Bench()
-    assert bench.step() is None
+    assert bench.poll() is None
     reclaim = bench.submitted.commands[0].reclaim
     assert (reclaim.age_ms, reclaim.executions, reclaim.request_id_age_ms) == (5_000, 7, 9_000)
     assert 0 < reclaim.limit <= 1_000
@@ -50,9 +50,9 @@ def test_a_step_carries_the_leaders_settings() -> None:
 
 def test_there_is_one_step_at_a_time() -> None:
     bench = Bench()
-    bench.step()
+    bench.poll()
     bench.clock.now_s += 1_000
-    bench.step()
+    bench.poll()
     assert bench.submitted.kinds() == ["reclaim"]
 
 
@@ -82,11 +82,11 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
     old = 0.0
     while bench.clock.now_s < until_s:
         began_s = bench.clock.now_s
-        bench.step()
+        bench.poll()
         removed = min(int(old), bench.submitted.commands[-1].reclaim.limit)
         bench.clock.now_s += 0.02
         bench.submitted.resolve(Reclaimed(removed, done=False))
-        bench.clock.now_s += bench.step() or 0.0
+        bench.clock.now_s += bench.poll() or 0.0
         old += 20_000 * (bench.clock.now_s - began_s) - removed
     assert old < 10_000
 
@@ -94,22 +94,22 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
 def test_nothing_is_proposed_while_nothing_has_expired() -> None:
     bench = Bench()
     bench.machine.reclaim_due = False
-    assert bench.step() == IDLE_WAIT_S
+    assert bench.poll() == IDLE_WAIT_S
     bench.machine.reclaim_due = True
-    assert bench.step() == IDLE_WAIT_S
+    assert bench.poll() == IDLE_WAIT_S
     assert bench.submitted.commands == []
     bench.clock.now_s += IDLE_WAIT_S
-    bench.step()
+    bench.poll()
     assert bench.submitted.kinds() == ["reclaim"]
 
 
 def test_a_step_without_a_result_is_proposed_again() -> None:
     bench = Bench()
-    bench.step()
+    bench.poll()
     bench.submitted.resolve(Rejected(NoQuorum()))
-    assert bench.step() == pytest.approx(FAILED_WAIT_S)
+    assert bench.poll() == pytest.approx(FAILED_WAIT_S)
     bench.clock.now_s += FAILED_WAIT_S
-    bench.step()
+    bench.poll()
     assert bench.submitted.kinds() == ["reclaim", "reclaim"]
 
 
@@ -119,7 +119,7 @@ def test_too_many_dead_letters_are_logged_once_until_there_are_fewer(caplog: pyt
     with caplog.at_level(logging.WARNING):
         for dead_letters in (10, 11, 12, 10, 11):
             bench.machine.counters.dead_letters = dead_letters
-            bench.step()
+            bench.poll()
             logged.append(len(caplog.records))
     assert logged == [0, 1, 1, 1, 2]
     assert "11 dead letters" in caplog.records[0].getMessage()

@@ -48,7 +48,7 @@ class Setup:
     def run(self) -> list[str | None]:
         """Runs a round, and returns its operations."""
         self.clock.now_s += LONGEST_WAIT_S
-        self.rounds.step()
+        self.rounds.poll()
         applied = []
         while self.submitted.commands:
             applied.append(self.apply_one())
@@ -117,7 +117,7 @@ def test_a_round_has_one_command_for_each_operation_and_responds_at_its_end(setu
         confirmed = setup.add(Command(ack=ack_command(leased.token, leased.executions), session=leased.session), 2)
         setup.rounds.planner.credit(leased.session, 4)
     setup.clock.now_s += 0.001
-    setup.rounds.step()
+    setup.rounds.poll()
     assert ([setup.apply_one(), setup.apply_one()], confirmed) == (["ack", "renew"], [])
     assert (setup.apply_one(), confirmed, len(setup.granted)) == ("lease_many", [Acknowledged([])], 100)
 
@@ -150,12 +150,12 @@ def test_heartbeats_overtake_a_lost_round_with_grace_but_leases_do_not(setup: Se
     setup.node.create(10)
     setup.node.fire()
     setup.connect(1, 2)
-    setup.rounds.step()
+    setup.rounds.poll()
     setup.connect(1, 2)
     setup.add(heartbeat(1))
-    assert setup.rounds.step() == LONGEST_WAIT_S
+    assert setup.rounds.poll() == LONGEST_WAIT_S
     setup.clock.now_s += LONGEST_WAIT_S
-    setup.rounds.step()
+    setup.rounds.poll()
     assert setup.submitted.kinds() == ["lease_many", "renew"]
     assert setup.submitted.commands[1].renew.grant_timeout_ms == 6_000
     # On a slow network, some round of heartbeats is always in flight. That must not stop the leases.
@@ -168,10 +168,10 @@ def test_the_heartbeats_of_a_fleet_wait_for_each_other_but_work_does_not(setup: 
     setup.add(heartbeat(1))
     setup.run()
     setup.add(heartbeat(2))
-    assert setup.rounds.step() == pytest.approx(0.05)
+    assert setup.rounds.poll() == pytest.approx(0.05)
     assert (setup.rounds.wakes_for_work, setup.rounds.wakes_for_heartbeats) == (True, False)
     setup.add(Command(ack={}))
-    setup.rounds.step()
+    setup.rounds.poll()
     assert setup.submitted.kinds() == ["ack", "renew"]
 
 
@@ -305,9 +305,9 @@ def test_a_success_waits_for_a_part_of_its_run_time_on_a_busy_node_without_a_bac
     setup.rounds.load.interval_ms = interval_ms
     setup.add(ack)
     if deferral_s:
-        assert (setup.rounds.step(), setup.submitted.commands) == (pytest.approx(deferral_s), [])
+        assert (setup.rounds.poll(), setup.submitted.commands) == (pytest.approx(deferral_s), [])
         setup.clock.now_s += deferral_s
-    setup.rounds.step()
+    setup.rounds.poll()
     assert setup.apply_one() == "ack"
 
 
@@ -318,7 +318,7 @@ def test_a_success_is_not_deferred_if_it_could_cause_a_skip_or_a_replacement(set
     ack = success_after(setup, 60_000, create)
     setup.rounds.load.interval_ms = 5
     setup.add(ack)
-    setup.rounds.step()
+    setup.rounds.poll()
     assert setup.apply_one() == "ack"
 
 
@@ -327,10 +327,10 @@ def test_creates_overtake_a_deferred_success_but_other_reports_take_it_along(set
     setup.rounds.load.interval_ms = 5
     setup.add(ack)
     setup.add(Command(create_jobs=create_command(key="a", due_ms=setup.node.now_ms + 60_000)))
-    setup.rounds.step()
+    setup.rounds.poll()
     assert (setup.apply_one(), setup.submitted.commands) == ("create_many", [])
     setup.add(Command(close_session={"session": other}))
-    setup.rounds.step()
+    setup.rounds.poll()
     assert [setup.apply_one(), setup.apply_one()] == ["ack", "close_session"]
 
 

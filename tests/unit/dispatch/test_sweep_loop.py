@@ -13,16 +13,16 @@ def pause_after(results: list[Result]) -> float | None:
     loop = SweepLoop(machine=Views(sweep_due=True), submit=submitted, clock=clock)
     for result in results:
         clock.now_s += LEAST_PAUSE_S
-        loop.step(clock.now_s)
-        loop.step(clock.now_s)
+        loop.poll(clock.now_s)
+        loop.poll(clock.now_s)
         assert len(submitted.waiting) == 1
         submitted.resolve(result)
-    return loop.step(clock.now_s)
+    return loop.poll(clock.now_s)
 
 
 def test_nothing_is_proposed_while_no_sweep_is_due() -> None:
     clock, submitted = ManualClock(), Submitted()
-    assert SweepLoop(machine=Views(), submit=submitted, clock=clock).step(clock.now_s + LEAST_PAUSE_S) is None
+    assert SweepLoop(machine=Views(), submit=submitted, clock=clock).poll(clock.now_s + LEAST_PAUSE_S) is None
     assert not submitted.commands
 
 
@@ -43,10 +43,10 @@ def test_a_step_that_failed_is_tried_again() -> None:
 def test_a_sweep_waits_for_the_batch_whose_profiles_were_just_interned() -> None:
     clock, submitted = ManualClock(), Submitted()
     loop = SweepLoop(machine=Views(sweep_due=True, interned_index=7), submit=submitted, clock=clock)
-    wait_s = loop.step(now_s := clock.now_s + LEAST_PAUSE_S)
+    wait_s = loop.poll(now_s := clock.now_s + LEAST_PAUSE_S)
     assert wait_s
     assert not submitted.commands
-    loop.step(now_s + wait_s)
+    loop.poll(now_s + wait_s)
     assert submitted.commands
 
 
@@ -56,7 +56,7 @@ def test_a_stream_of_batches_delays_each_sweep_only_a_few_times() -> None:
     for proposes in 2 * ([False] * MOST_INTERNED_WAITS + [True] * 3):
         clock.now_s += LEAST_PAUSE_S
         views.interned_index += 1
-        loop.step(clock.now_s)
+        loop.poll(clock.now_s)
         assert bool(submitted.waiting) == proposes
         if proposes:
             submitted.resolve(Reclaimed(1, done=len(submitted.commands) == 3))

@@ -16,7 +16,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import YEAR_MS
 from raftsched.model.schedule import EXTEND_TICKS
 from raftsched.model.tick_search import SEARCH_MAX
-from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
+from raftsched.model.zones import OffsetPeriod, ZoneData, database_version, offset_periods
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done
 from raftsched.store import rows
@@ -47,7 +47,7 @@ class Setup:
 
 def test_a_schedule_that_runs_short_gets_its_coming_ticks() -> None:
     setup = Setup(Views(needs=[Need(5)]))
-    setup.loop.step()
+    setup.loop.poll()
     extend = setup.submitted.commands[0].extend_ticks
     assert (extend.schedule, extend.after_ms, extend.final) == (5, 960_000, False)
     assert list(extend.ticks_ms)[:2] == [1_020_000, 1_080_000]
@@ -57,12 +57,12 @@ def test_a_schedule_that_runs_short_gets_its_coming_ticks() -> None:
 
 def test_many_short_schedules_are_extended_a_few_at_a_time() -> None:
     setup = Setup(Views(needs=[Need(number) for number in range(1, 21)]))
-    setup.loop.step()
+    setup.loop.poll()
     assert len(setup.submitted.commands) == AT_ONCE
     setup.submitted.resolve(Done())
     assert setup.more == 1
     setup.views.needs.pop(0)
-    setup.loop.step()
+    setup.loop.poll()
     assert len(setup.submitted.commands) == AT_ONCE + 1
 
 
@@ -82,7 +82,7 @@ def test_one_step_reads_only_a_part_of_very_many_short_schedules(
     need = TickTables.need
     monkeypatch.setattr(TickTables, "need", lambda tables, number: looked_at.append(number) or need(tables, number))
     clock, submitted = ManualClock(wall=START_MS + MINUTE_MS), Submitted()
-    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
+    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).poll()
     assert len(submitted.commands) == AT_ONCE
     assert len(looked_at) < 1_000
     node.machine.close()
@@ -92,7 +92,7 @@ def test_one_step_jumps_over_a_month_for_many_schedules() -> None:
     each_second = command_pb2.Schedule(expression="* * * * * *", time_zone="UTC")
     now_ms = 960_000 + 43_200 * MINUTE_MS
     setup = Setup(Views(needs=[*(Need(number, each_second) for number in range(50)), Need(50)], now_ms=now_ms))
-    setup.loop.step()
+    setup.loop.poll()
     assert [command.extend_ticks.ticks_ms[1] for command in setup.submitted.commands] == [now_ms] * 51
     extend = setup.submitted.commands[0].extend_ticks
     assert (extend.after_ms, extend.before_omitted_ms, extend.omitted) == (960_000, 961_000, 43_200 * 60 - 3)
@@ -101,7 +101,7 @@ def test_one_step_jumps_over_a_month_for_many_schedules() -> None:
 def test_the_end_of_a_schedule_is_replicated() -> None:
     schedule = command_pb2.Schedule(expression="* * * * *", time_zone="UTC", end_ms=1_020_001)
     setup = Setup(Views(needs=[Need(5, schedule=schedule), Need(6, schedule=schedule, last_tick_ms=1_020_000)]))
-    setup.loop.step()
+    setup.loop.poll()
     first, second = (command.extend_ticks for command in setup.submitted.commands)
     assert (list(first.ticks_ms), first.final) == ([1_020_000], True)
     assert (list(second.ticks_ms), second.final) == ([], True)
@@ -110,8 +110,8 @@ def test_the_end_of_a_schedule_is_replicated() -> None:
 def test_a_fruitless_search_resumes_later_where_it_stopped() -> None:
     setup = Setup(Views(needs=[Need(5, schedule=NEVER, last_tick_ms=0)]))
     for searches in (1, 2, 3):
-        setup.loop.step()
-        setup.loop.step()
+        setup.loop.poll()
+        setup.loop.poll()
         ((searched_ms, _),) = setup.loop._searched.values()
         assert searched_ms == searches * SEARCH_MAX * 1000
         setup.clock.now_s += SEARCH_AGAIN_S
@@ -133,7 +133,7 @@ def test_each_slow_schedule_is_evaluated_in_a_separate_step() -> None:
     setup = Setup(Views(outdated=list(needs), calendars={("default", "holidays"): row}))
     setup.clock.wall = start_ms
     for steps in (1, 2, 3):
-        setup.loop.step()
+        setup.loop.poll()
         assert len(setup.submitted.commands) == steps
         assert setup.more == steps, "it asks for another step at once"
 
@@ -143,10 +143,10 @@ class OtherRules:
 
     version = "2099z"
 
-    def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
-        spans = spans_of_year(name, year)
-        winter_s = min(span.offset_s for span in spans)
-        return (Span(spans[0].start_s, spans[-1].end_s, winter_s, winter_s),)
+    def offset_periods(self, name: str, year: int) -> tuple[OffsetPeriod, ...]:
+        periods = offset_periods(name, year)
+        winter_s = min(span.offset_s for span in periods)
+        return (OffsetPeriod(periods[0].start_s, periods[-1].end_s, winter_s, winter_s),)
 
 
 BERLIN = command_pb2.Schedule(expression="0 12 * * *", time_zone="Europe/Berlin")
@@ -159,7 +159,7 @@ def test_a_table_of_another_tz_release_is_replaced_after_a_margin() -> None:
     need = Need(5, schedule=BERLIN, last_tick_ms=start_ms + 90 * 86_400_000, rules=old)
     setup = Setup(Views(outdated=[need]), OtherRules())
     setup.clock.wall = start_ms
-    setup.loop.step()
+    setup.loop.poll()
     replace = setup.submitted.commands[0].replace_ticks
     assert replace.replaced.time_zone_database == database_version()
     assert replace.rules.time_zone_database == "2099z"
@@ -171,7 +171,7 @@ def test_the_more_jobs_and_schedules_there_are_the_later_the_first_tick_changes(
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     needs = [Need(number, schedule=BERLIN, last_tick_ms=1 << 45, rules=old) for number in range(1, 101)]
     setup = Setup(Views(outdated=list(needs), jobs=2_000_000))
-    setup.loop.step()
+    setup.loop.poll()
     after_ms = setup.submitted.commands[0].replace_ticks.after_ms
     assert after_ms - setup.clock.wall == REPLACE_MARGIN_MS + 2_000_000 // JOBS_PER_MS + 100 * REPLACE_EACH_MS
     assert len(setup.submitted.commands) == AT_ONCE
@@ -189,7 +189,7 @@ def test_removed_jobs_do_not_delay_new_ticks(tmp_path: Path) -> None:
     create.schedules[0].rules.time_zone_database = "2000a"
     node.do(create)
     clock, submitted = ManualClock(wall=node.now_ms), Submitted()
-    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).step()
+    TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None).poll()
     after_ms = {command.replace_ticks.after_ms for command in submitted.commands if command.HasField("replace_ticks")}
     assert after_ms == {node.now_ms + REPLACE_MARGIN_MS + REPLACE_EACH_MS}
     node.machine.close()
@@ -199,7 +199,7 @@ def test_ticks_that_jobs_may_have_run_early_are_not_replaced() -> None:
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1 << 45, rules=old, early_ms=3_600_000)
     setup = Setup(Views(outdated=[need]))
-    setup.loop.step()
+    setup.loop.poll()
     (command,) = setup.submitted.commands
     after_ms = setup.clock.wall + 3_600_000 + REPLACE_MARGIN_MS + REPLACE_EACH_MS
     assert command.replace_ticks.after_ms == after_ms
@@ -210,7 +210,7 @@ def test_a_short_table_of_another_release_is_replaced_from_its_end() -> None:
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1_000, rules=old)
     setup = Setup(Views(needs=[need], outdated=[need]))
-    setup.loop.step()
+    setup.loop.poll()
     assert setup.submitted.kinds() == ["replace_ticks"]
     assert setup.submitted.commands[0].replace_ticks.after_ms == 1_000
 
@@ -222,7 +222,7 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
     row = rows.CALENDAR.pack(7) + calendar.SerializeToString()
     need = Need(5, schedule=schedule, last_tick_ms=400 * 86_400_000, rules=meta_rows.TickTableRow(calendars_version=3))
     setup = Setup(Views(outdated=[need], calendars={("default", "closed"): row}))
-    setup.loop.step()
+    setup.loop.poll()
     replace = setup.submitted.commands[0].replace_ticks
     assert (replace.replaced.calendars_version, replace.rules.calendars_version) == (3, 7)
     assert list(replace.ticks_ms)[:2] == [12 * 3_600_000, 60 * 3_600_000]
@@ -231,18 +231,18 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
 def test_a_schedule_that_cannot_be_evaluated_here_holds_up_no_other_and_is_tried_again() -> None:
     unknown = command_pb2.Schedule(expression="0 3 * * *", time_zone="Europe/Newtown")
     setup = Setup(Views(needs=[Need(5, unknown), Need(6)]))
-    setup.loop.step()
+    setup.loop.poll()
     assert [command.extend_ticks.schedule for command in setup.submitted.commands] == [6]
     unknown.time_zone = "Europe/Berlin"
-    setup.loop.step()
+    setup.loop.poll()
     assert len(setup.submitted.commands) == 1
     setup.clock.now_s += SEARCH_AGAIN_S
-    setup.loop.step()
+    setup.loop.poll()
     assert setup.submitted.commands[1].replace_ticks.schedule == 5
 
 
 def test_a_zone_that_this_node_does_not_know_costs_little_however_many_schedules_have_it() -> None:
     unknown = command_pb2.Schedule(expression="* * * * *", time_zone="Mars/Olympus")
     setup = Setup(Views(needs=[Need(number, unknown) for number in range(100)]))
-    assert calls_of(setup.loop.step) < 100_000
+    assert calls_of(setup.loop.poll) < 100_000
     assert setup.submitted.commands == []

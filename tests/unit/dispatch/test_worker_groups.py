@@ -42,7 +42,7 @@ class Loops:
             self.clock.now_s += 0.05
             self.node.advance(50)
             self.clock.wall = self.node.now_ms
-            self.fire.step()
+            self.fire.poll()
             for proposal in self.lease.plan():
                 self.submitted(*proposal)
             while self.submitted.waiting:

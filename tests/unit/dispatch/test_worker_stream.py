@@ -20,7 +20,7 @@ from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
 
-KINDS = {at: worker_pb2.JobKind(handler=f"handler{at}").SerializeToString() for at in (1, 3)}
+SETTINGS = {at: worker_pb2.JobKind(handler=f"handler{at}").SerializeToString() for at in (1, 3)}
 
 
 @pytest.fixture
@@ -223,7 +223,16 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
     setup.core.plan()
     setup.core.loop_submitted.resolve(
         Leased(
-            7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], kinds=[KINDS[1], KINDS[3]], tenants=["", ""]
+            7,
+            9,
+            [5, 6],
+            [1, 2],
+            [10, 20],
+            [1, 2],
+            [1, 3],
+            [b"", b"x"],
+            settings=[SETTINGS[1], SETTINGS[3]],
+            tenants=["", ""],
         )
     )
     (message,) = setup.sent()
@@ -238,7 +247,7 @@ async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.plan()
     setup.core.loop_submitted.resolve(
-        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], kinds=[KINDS[3]] * 2, tenants=["", ""])
+        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], settings=[SETTINGS[3]] * 2, tenants=["", ""])
     )
     (message,) = setup.sent()
     assert message is not None

@@ -10,7 +10,7 @@ from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import ticks_after
 from raftsched.model.tick_range import TickRange
-from raftsched.model.zones import spans_of_year
+from raftsched.model.zones import offset_periods
 
 # Among their clock changes are some of half an hour, two hours and a whole day, at midnight and at the turn of a year.
 ZONES = (
@@ -41,7 +41,7 @@ def test_any_schedule_has_the_enumerated_ticks_around_a_clock_change(seed: int) 
 
 def compare(rng: random.Random) -> None:
     zone, year = rng.choice(ZONES)
-    change_ms = rng.choice(spans_of_year(zone, year)).start_s * 1000
+    change_ms = rng.choice(offset_periods(zone, year)).start_s * 1000
 
     def near_ms() -> int:
         return change_ms + rng.randint(-4, 4) * rng.choice((HOUR_MS // 2, DAY_MS)) + rng.choice((0, 0, 1, -1, -1000))

@@ -328,9 +328,9 @@ class CountingZones:
     version = TZDATA.version
     lookups = 0
 
-    def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
+    def offset_periods(self, name: str, year: int) -> tuple[Span, ...]:
         self.lookups += 1
-        return TZDATA.spans_of_year(name, year)
+        return TZDATA.offset_periods(name, year)
 
 
 def test_moved_ticks_share_the_search_for_an_open_day() -> None:

@@ -50,4 +50,4 @@ def run_until(engine: Engine, condition: Callable[[], bool]) -> None:
     deadline_s = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < deadline_s
-        engine.step()
+        engine.poll()

@@ -9,19 +9,19 @@ from raftsched.node.chores import BUSY_EVERY_S, Chores
 
 def test_an_idle_node_defers_no_chores() -> None:
     chores = Chores(Mock(side_effect=[1.0, 2.0]))
-    assert [chores.step(0.0, is_busy=False) for _ in range(2)] == [1.0, 2.0]
+    assert [chores.poll(0.0, is_busy=False) for _ in range(2)] == [1.0, 2.0]
 
 
 @pytest.mark.parametrize(("wait_s", "next_s"), [(1.0, BUSY_EVERY_S), (0.002, 0.002)])
 def test_a_busy_node_defers_chores_but_not_beyond_their_due_time(wait_s: float, next_s: float) -> None:
     chores = Chores(Mock(side_effect=[wait_s, 2.0]))
-    assert chores.step(0.0, is_busy=True) == wait_s
-    assert chores.step(next_s / 2, is_busy=False) == next_s / 2
-    assert chores.step(next_s, is_busy=True) == 2.0
+    assert chores.poll(0.0, is_busy=True) == wait_s
+    assert chores.poll(next_s / 2, is_busy=False) == next_s / 2
+    assert chores.poll(next_s, is_busy=True) == 2.0
 
 
 def test_hurried_chores_are_done_in_the_next_step() -> None:
     chores = Chores(Mock(side_effect=[1.0, 2.0]))
-    chores.step(0.0, is_busy=True)
+    chores.poll(0.0, is_busy=True)
     chores.hurry()
-    assert chores.step(0.0, is_busy=True) == 2.0
+    assert chores.poll(0.0, is_busy=True) == 2.0

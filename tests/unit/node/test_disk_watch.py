@@ -63,7 +63,7 @@ def test_new_work_is_refused_when_full_disks_could_take_the_majority(
     watch, now_s = watch_of(store, disk), 2 * SILENT_AFTER_S
     for node in range(2, nodes + 1):
         watch.reported(node, LITTLE if node in short else None, 0.0 if node in silent else now_s)
-    watch.step(range(1, nodes + 1), now_s)
+    watch.poll(range(1, nodes + 1), now_s)
     refusal = watch.refusal()
     assert (refusal is not None) == refused
     if refusal is not None:
@@ -74,7 +74,7 @@ def test_new_work_is_refused_when_full_disks_could_take_the_majority(
 
 def test_peers_that_have_not_reported_yet_count_as_healthy_at_first(store: Store) -> None:
     watch = watch_of(store, FakeDisk(free=LITTLE))
-    watch.step((1, 2, 3), 0.0)
+    watch.poll((1, 2, 3), 0.0)
     assert watch.refusal() is None
 
 
@@ -86,7 +86,7 @@ def test_a_disk_that_is_nearly_full_is_warned_of_before_its_reserve_is_touched(
     store: Store, total_gib: int, free_mib: int, is_warned: bool
 ) -> None:
     watch = watch_of(store, FakeDisk(total=total_gib << 30, free=free_mib << 20), reserve=None)
-    watch.step((1,), 0.0)
+    watch.poll((1,), 0.0)
     assert watch.low_space_bytes is None
     assert (watch.full_disk is not None) == is_warned
     if watch.full_disk is not None:
@@ -96,15 +96,15 @@ def test_a_disk_that_is_nearly_full_is_warned_of_before_its_reserve_is_touched(
 def test_peers_are_notified_of_each_change_and_the_disk_is_measured_once_a_second(store: Store) -> None:
     disk = FakeDisk()
     watch = watch_of(store, disk)
-    assert not watch.step((1,), 0.0)
+    assert not watch.poll((1,), 0.0)
     disk.free = LITTLE
-    assert not watch.step((1,), MEASURE_EVERY_S / 2)
+    assert not watch.poll((1,), MEASURE_EVERY_S / 2)
     assert disk.measurements == 1
-    assert watch.step((1,), MEASURE_EVERY_S)
+    assert watch.poll((1,), MEASURE_EVERY_S)
     assert watch.refusal() is not None
-    assert not watch.step((1,), 2 * MEASURE_EVERY_S)
+    assert not watch.poll((1,), 2 * MEASURE_EVERY_S)
     disk.free = ENOUGH
-    assert watch.step((1,), 3 * MEASURE_EVERY_S)
+    assert watch.poll((1,), 3 * MEASURE_EVERY_S)
     assert watch.refusal() is None
 
 
@@ -112,10 +112,10 @@ def test_a_store_that_cannot_be_read_changes_nothing(tmp_path: Path) -> None:
     store = Store(tmp_path / "state", map_size=1 << 30)
     disk = FakeDisk(free=LITTLE)
     watch = watch_of(store, disk)
-    watch.step((1,), 0.0)
+    watch.poll((1,), 0.0)
     store.close()
     disk.free = ENOUGH
-    assert not watch.step((1,), MEASURE_EVERY_S)
+    assert not watch.poll((1,), MEASURE_EVERY_S)
     assert watch.refusal() is not None
 
 
@@ -125,11 +125,11 @@ def test_deleted_rows_count_as_free_space_although_the_file_does_not_shrink(stor
         store.write.put(key, bytes(256 << 10), db=store.tables.payloads)
     store.commit()
     watch = watch_of(store, FakeDisk(free=LITTLE))
-    watch.step((1,), 0.0)
+    watch.poll((1,), 0.0)
     assert watch.refusal() is not None
     for key in keys:
         store.write.delete(key, db=store.tables.payloads)
     store.commit()
     assert 45 * MIB < store.reusable_bytes() < 60 * MIB
-    watch.step((1,), MEASURE_EVERY_S)
+    watch.poll((1,), MEASURE_EVERY_S)
     assert watch.refusal() is None

@@ -91,7 +91,7 @@ def test_a_throttled_backlog_causes_no_lease_commands_until_the_limit_has_capaci
         index = engine.machine.applied_index
         deadline_s = time.monotonic() + 0.1
         while time.monotonic() < deadline_s:
-            engine.step()
+            engine.poll()
         # The margin allows for commands in flight and an entry of the leader's own, but not for repeated Lease
         # commands.
         assert engine.machine.applied_index <= index + 3
@@ -119,10 +119,10 @@ def test_a_draining_node_reports_no_credit_although_its_workers_send_some(tmp_pa
 def test_a_corrupt_node_ignores_raft_messages(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
     engine.store.corruption = "a page is corrupt"
-    engine.step()
+    engine.poll()
     for _ in range(10):
         engine.replica.receive(2, peer_pb2.PeerMessage(term=9, append=peer_pb2.AppendEntries()))
-        engine.step()
+        engine.poll()
     assert engine.replica.term < 9
     assert not engine.replica._wire._unflushed
     engine.close(commit=False)
@@ -193,7 +193,7 @@ def test_a_restarted_node_is_cut_off_only_after_the_leaderless_timeout(
     engine = open_engine(tmp_path)
     run_until(engine, lambda: engine.machine.applied_index > 0)
     # This step flushes the log's `joined` flag.
-    engine.step()
+    engine.poll()
     engine.close(commit=True)
 
     again = open_engine(tmp_path, nodes=3, clock_type=ClockToSet)
@@ -225,5 +225,5 @@ def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_p
     tick = engine.replica.tick
     engine.replica.tick = lambda: max(tick(), 1.0)  # type: ignore[method-assign]
     while not granted:
-        assert engine.step() == 0 or not len(engine.replica._queue)
+        assert engine.poll() == 0 or not len(engine.replica._queue)
     engine.close(commit=True)

@@ -382,7 +382,7 @@ def verifications_within(seconds: int, engine: Engine, clock: ManualClock) -> in
     for _ in range(4 * seconds):
         clock.now_s += 0.25
         clock.wall += 250
-        engine.step()
+        engine.poll()
         if (newest := engine.view().verification) and newest.index > before:
             assert newest.state == cluster_pb2.VERIFICATION_STATE_SAME
             found.add(newest.index)

@@ -103,25 +103,25 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
         machine.apply_entry(machine.applied_index + 1, 1, b"")
         commits.applied(now_s)
 
-    commits.step(0.0, is_idle=True)
+    commits.poll(0.0, is_idle=True)
     assert commits.due_s(is_idle=True) == float("inf"), "nothing to commit"
     apply(1.0)
-    commits.step(1.0, is_idle=True)
+    commits.poll(1.0, is_idle=True)
     assert machine.committed_index == 0, "nobody waits for it"
     assert commits.due_s(is_idle=True) == pytest.approx(1.2)
     commits.request()
-    commits.step(1.01, is_idle=False)
+    commits.poll(1.01, is_idle=False)
     assert machine.committed_index == 0, "more is to be applied first"
-    commits.step(1.02, is_idle=True)
+    commits.poll(1.02, is_idle=True)
     assert machine.committed_index == 1, "a reader waits for it"
     apply(1.03)
     apply(1.05)
-    commits.step(1.231, is_idle=False)
+    commits.poll(1.231, is_idle=False)
     assert machine.committed_index == 3, "busy or not, the interval is over"
     assert commits.safe_index == 1
     apply(1.3)
     machine.dirty_ops = 200_000
-    commits.step(1.3, is_idle=False)
+    commits.poll(1.3, is_idle=False)
     assert machine.committed_index == 4, "it is much by now"
 
 

@@ -49,7 +49,7 @@ def by_people(node: Node, chance: random.Random) -> Iterator[Any]:
         yield from (
             plan.command for _, plan in plan_all(request, PlanContext.of(request, view, node.now_ms)) if plan.writes
         )
-    job = chance.choice([keys.unpack_id(job_key) for job_key, _ in node.table("jobs")] or [1])
+    job = chance.choice([keys.unpack_id(packed_job) for packed_job, _ in node.table("jobs")] or [1])
     workflows = list_workflows(view, workflow_pb2.ListWorkflowsRequest()).workflows
     workflow = commands.WorkflowKey(id=chance.choice([one.id for one in workflows] or [1]))
     action = bulk_pb2.BulkAction(kind=chance.choice(bulk_pb2.BulkKind.values()[1:]), all=True)
@@ -91,14 +91,14 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
     yield commands.Sweep(limit=chance.choice((10, 5_000)))
     yield commands.Reclaim(limit=100, age_ms=chance.choice((1, 20_000, 20_000)), audit_records=20)
     report = alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
-    JobWatch(node.machine).step(node.now_ms, report)
+    JobWatch(node.machine).poll(node.now_ms, report)
     yield report
     for number in bulk_actions.running(view):
         stored = bulk_actions.get_action(view, number)
         items, passed = bulk_search.find_items(
             view, bulk_actions.with_progress(stored), stored.passed, limit=9, max_cost=4_000
         )
-        yield commands.BulkStep(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
+        yield commands.BulkSlice(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
 
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 90))])
@@ -106,7 +106,7 @@ def test_replicas_agree_and_keep_their_invariants(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     chance, other = random.Random(seed), Node(tmp_path / "other", node_id=9)
-    monkeypatch.setattr(work_queue, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
+    monkeypatch.setattr(work_queue, "MAX_UNITS", (1_000, 30, 10)[seed % 3])
     node.do(put_channel())
     for _ in range(120):
         node.advance(chance.choice((1, 700, 3_000)))

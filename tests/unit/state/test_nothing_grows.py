@@ -29,8 +29,8 @@ SIZE = 30
 # The commands and loops that may cost more, each with its reason.
 MAY_GROW = {
     "put_grant": "copies the grants in memory, of which there are at most GRANTS_MAX",
-    "proposed sweep": "scans all references after one was dropped, in bounded steps, and then pauses",
-    "node.alerts.job_watch": "checks each job under a timed alert rule once in each term, in bounded steps",
+    "proposed sweep": "scans all references after one was dropped, in bounded slices, and then pauses",
+    "node.alerts.job_watch": "checks each job under a timed alert rule once in each term, in bounded slices",
 }
 # Loops look for new work after each entry. They may read this many rows for each further entry of the larger store.
 ROWS_PER_ENTRY = 15
@@ -103,7 +103,7 @@ def rows_by_loop(grown: Grown, directory: Path) -> tuple[Counter[str], int]:
     try:
         with counting_rows(lambda count: rows.update({running_loop(): count})):
             while now_s < 150:
-                now_s += max(engine.step(), 0.001)
+                now_s += max(engine.poll(), 0.001)
     finally:
         engine.close(commit=False)
     return rows, engine.machine.applied_index - first_index

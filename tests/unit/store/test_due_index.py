@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.store import arrays, keys, rows
-from raftsched.store.due import reading, spans
-from raftsched.store.due.spans import CHUNK_SPANS, POSITION, SPAN_BYTES
+from raftsched.store.due import ranges, reading
+from raftsched.store.due.ranges import CHUNK_RANGES, POSITION, RANGE_BYTES
 from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store
@@ -33,12 +33,12 @@ def writer(tmp_path: Path) -> Iterator[Writer]:
 
 
 class Comparison:
-    """Makes random changes both to an index and to `kinds`, the reference."""
+    """Makes random changes both to an index and to `entry_types`, the reference."""
 
     def __init__(self, writer: Writer, seed: int) -> None:
         self.writer, self.rng = writer, random.Random(seed)
         self.index: DueIndex = DueIndexOfLevel3(writer)
-        self.kinds: dict[bytes, bytes] = {}
+        self.entry_types: dict[bytes, bytes] = {}
         self.executions = count(1)
 
     def time_ms(self) -> int:
@@ -50,47 +50,47 @@ class Comparison:
         density, jitter = rng.choice((1, 0.5)), rng.choice((0, 0.1, 1))
         jobs = [job for job in range(first, first + rng.choice((1, 5, 200))) if rng.random() < density]
         timed = {job: self.time_ms() if rng.random() < jitter else same_ms for job in jobs}
-        jobs = [job for job in jobs if keys.due(job, timed[job]) not in self.kinds]
+        jobs = [job for job in jobs if keys.due(job, timed[job]) not in self.entry_types]
         if rng.random() < 0.2:
             rng.shuffle(jobs)
         return jobs, [timed[job] for job in jobs]
 
     def some_keys(self) -> list[bytes]:
         """Returns keys of entries, twice, and keys that differ from those in one byte."""
-        present = self.rng.sample(list(self.kinds), min(len(self.kinds), self.rng.choice((1, 20))))
+        present = self.rng.sample(list(self.entry_types), min(len(self.entry_types), self.rng.choice((1, 20))))
         at = self.rng.choice((0, 1, 2, 9, 10, 17, 18, 25))
         return present * 2 + [key[:at] + self.rng.randbytes(1) + key[at + 1 :] for key in present]
 
     def oldest(self, shards: list[int], start: bytes, until_ms: int, limit: int) -> list[bytes]:
-        found = (key for key in self.kinds if key[1] in shards and key[POSITION] >= start)
+        found = (key for key in self.entry_types if key[1] in shards and key[POSITION] >= start)
         return sorted((key for key in found if keys.due_ms_of(key) <= until_ms), key=lambda key: key[POSITION])[:limit]
 
     def bounds(self) -> tuple[list[int], int, int]:
         return self.rng.sample(SHARDS, self.rng.choice((10, 32))), self.time_ms(), self.rng.choice((0, 1, 7, 70, 150))
 
     def put_jobs(self) -> None:
-        (jobs, due_ms), kind = self.new_jobs(), self.rng.choice((rows.DUE_FIRST, rows.DUE_TICK))
-        self.index.put_jobs(jobs, due_ms, kind)
-        self.kinds.update(dict.fromkeys(map(keys.due, jobs, due_ms), kind))
+        (jobs, due_ms), entry_type = self.new_jobs(), self.rng.choice((rows.DUE_FIRST, rows.DUE_TICK))
+        self.index.put_jobs(jobs, due_ms, entry_type)
+        self.entry_types.update(dict.fromkeys(map(keys.due, jobs, due_ms), entry_type))
 
     def put_retries(self) -> None:
         jobs, due_ms = self.new_jobs()
         executions = [next(self.executions) for _ in jobs]
         self.index.put_retries(arrays.ints(jobs), arrays.ints(executions), arrays.ints(due_ms))
-        self.kinds.update(dict.fromkeys(map(keys.due, jobs, due_ms, executions), rows.DUE_RETRY))
+        self.entry_types.update(dict.fromkeys(map(keys.due, jobs, due_ms, executions), rows.DUE_RETRY))
 
     def put_singly(self) -> None:
         for key in map(keys.due, *self.new_jobs()):
-            self.kinds[key] = self.rng.choice((rows.DUE_FIRST, rows.DUE_TICK))
-            self.index.put(key, self.kinds[key])
+            self.entry_types[key] = self.rng.choice((rows.DUE_FIRST, rows.DUE_TICK))
+            self.index.put(key, self.entry_types[key])
 
     def remove_singly(self) -> None:
         for key in self.some_keys():
-            kind = self.kinds.pop(key, None)
-            assert self.index.contains(key) == self.index.remove(key) == (kind is not None)
-            if kind and self.rng.random() < 0.3:
-                self.kinds[key] = kind
-                self.index.put(key, kind)
+            entry_type = self.entry_types.pop(key, None)
+            assert self.index.contains(key) == self.index.remove(key) == (entry_type is not None)
+            if entry_type and self.rng.random() < 0.3:
+                self.entry_types[key] = entry_type
+                self.index.put(key, entry_type)
 
     def take(self) -> None:
         shards, until_ms, limit = self.bounds()
@@ -99,29 +99,31 @@ class Comparison:
     def take_named(self) -> None:
         named = self.some_keys()
         self.expect_taken(
-            self.index.take_named(named), sorted(self.kinds.keys() & named, key=lambda key: key[POSITION])
+            self.index.take_named(named), sorted(self.entry_types.keys() & named, key=lambda key: key[POSITION])
         )
 
-    def expect_taken(self, taken: spans.Entries, expected: list[bytes]) -> None:
+    def expect_taken(self, taken: ranges.Entries, expected: list[bytes]) -> None:
         assert taken.due_keys() == expected
-        assert bytes(taken.kinds.tolist()) == b"".join(map(self.kinds.pop, expected))
+        assert bytes(taken.entry_types.tolist()) == b"".join(map(self.entry_types.pop, expected))
 
     def check(self) -> None:
         shards, until_ms, limit = self.bounds()
-        first_ms = min((keys.due_ms_of(key) for key in self.kinds if key[1] in shards), default=None)
+        first_ms = min((keys.due_ms_of(key) for key in self.entry_types if key[1] in shards), default=None)
         assert self.index.next_due_ms(shards) == reading.first_ms(self.writer, shards) == first_ms
-        assert reading.last_ms(self.writer) == max(map(keys.due_ms_of, self.kinds), default=None)
-        jobs = [key for key, kind in self.kinds.items() if kind != rows.DUE_RETRY and key[1] in shards]
+        assert reading.last_ms(self.writer) == max(map(keys.due_ms_of, self.entry_types), default=None)
+        jobs = [
+            key for key, entry_type in self.entry_types.items() if entry_type != rows.DUE_RETRY and key[1] in shards
+        ]
         job_ms = min([until_ms, *map(keys.due_ms_of, jobs)])
         assert reading.only_retries_before_ms(self.writer, shards, until_ms) == job_ms
-        assert due_entries(self.writer) == sorted(self.kinds.items())
+        assert due_entries(self.writer) == sorted(self.entry_types.items())
         for row in self.writer.cursor(self.writer.tables.due):
-            assert len(spans.chunk_of(*row)) <= CHUNK_SPANS * SPAN_BYTES
+            assert len(ranges.chunk_of(*row)) <= CHUNK_RANGES * RANGE_BYTES
         start = self.rng.choice([b"", *self.some_keys()])[POSITION]
         found = reading.oldest(self.writer, shards, start, until_ms, limit)
         assert found.due_keys() == self.oldest(shards, start, until_ms, limit)
-        found = spans.unpack(reading.spans_until(self.writer, 1, until_ms))
-        assert found.due_keys() == self.oldest([1], b"", until_ms, len(self.kinds))
+        found = ranges.unpack(reading.ranges_until(self.writer, 1, until_ms))
+        assert found.due_keys() == self.oldest([1], b"", until_ms, len(self.entry_types))
 
 
 def digest_after_random_changes(store: Store, seed: int, *, restarts: bool) -> bytes:
@@ -138,7 +140,7 @@ def digest_after_random_changes(store: Store, seed: int, *, restarts: bool) -> b
         if restarts:
             store.commit()
             both.index = DueIndex(both.writer)
-    assert len(both.index.take(SHARDS, keys.MAX_MS, len(both.kinds)).jobs) == len(both.kinds)
+    assert len(both.index.take(SHARDS, keys.MAX_MS, len(both.entry_types)).jobs) == len(both.entry_types)
     assert not both.writer.has_rows(store.tables.due)
     return both.writer.take_digest(keys.pack_id(both.writer.written_rows))
 
@@ -168,7 +170,7 @@ def test_many_jobs_share_a_row_and_one_is_removed_by_few_writes(
 def test_the_search_for_a_job_behind_retries_gives_up_at_an_earlier_time(
     writer: Writer, chunks: int, waits_for_the_job: bool
 ) -> None:
-    index, count = DueIndex(writer), chunks * CHUNK_SPANS
+    index, count = DueIndex(writer), chunks * CHUNK_RANGES
     retries_ms, job_ms = arrays.id_range(NOW_MS, count), NOW_MS + count
     index.put_retries(arrays.ints([1] * count), arrays.id_range(1, count), retries_ms)
     index.put(keys.due(2, job_ms), rows.DUE_FIRST)

@@ -135,8 +135,8 @@ def _changes_kind(stored: JobRecord, job: job_pb2.Job, ctx: PlanContext) -> bool
     """
     if recurs(job) == (stored.schedule is not None):
         return False
-    job_key = keys.pack_id(stored.id)
-    edges = [key.removeprefix(job_key) for key, _ in with_prefix(ctx.view, ctx.view.tables.edges, job_key)]
+    packed_job = keys.pack_id(stored.id)
+    edges = [key.removeprefix(packed_job) for key, _ in with_prefix(ctx.view, ctx.view.tables.edges, packed_job)]
     for downstream in (get_job(ctx.view, keys.unpack_id(key)) for key in edges):
         if downstream is not None and reserves_name(downstream, ctx) and downstream.row.name not in ctx.listed:
             message = "other jobs depend on this job, so it cannot change between one-off and recurring"

@@ -145,7 +145,7 @@ def _prunes(
 ) -> Iterator[Resource]:
     names = ctx.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
     current_jobs = (job_names.current_job(ctx.view, request.namespace, name) for name in (names if ctx.pruned else ()))
-    wanted = {keys.unpack_id(job_key) for job_key in current_jobs if job_key is not None}
+    wanted = {keys.unpack_id(packed_job) for packed_job in current_jobs if packed_job is not None}
     for declared, stage in zip(found, stages.prune_stages(found, wanted, ctx.view), strict=True):
         kind = cast("apply_pb2.ResourceKind", declared.kind)
         yield Resource("", (kind, declared.namespace, declared.name), plan_prune, declared, stage)

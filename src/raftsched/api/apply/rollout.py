@@ -27,7 +27,7 @@ from raftsched.store import keys
 from raftsched.v1 import apply_pb2, job_pb2
 
 T = TypeVar("T")
-Step = tuple[Resource, Plan]
+Planned = tuple[Resource, Plan]
 
 # A batch is closed once it reaches this many jobs or bytes. A single change is never split.
 _BATCH_JOBS = 50
@@ -38,10 +38,7 @@ _ROUNDS = 100
 
 
 class Rollout:
-    """The execution of one apply request, whose namespace and application have been validated.
-
-    A `Step` here is a resource with its plan, not a step of a workflow.
-    """
+    """The execution of one apply request, whose namespace and application have been validated."""
 
     def __init__(
         self,
@@ -63,13 +60,13 @@ class Rollout:
     async def run(self) -> list[apply_pb2.Ensured]:
         """Plans the request and, unless it is a dry run, applies it. Returns the result for each resource."""
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
-        steps, downstreams = await self._on_thread(self._plan_all)
-        await self._require_queues(steps)
+        planned, downstreams = await self._on_thread(self._plan_all)
+        await self._require_queues(planned)
         if self._request.dry_run:
             return list(self._results.values())
-        await self._suppress_downstreams(steps, downstreams)
+        await self._suppress_downstreams(planned, downstreams)
         has_put_calendars = is_contended = False
-        for batch in _batches(steps):
+        for batch in _batches(planned):
             # The command that creates a cron job includes its first ticks, and the versions of the calendars that they
             # were computed from. A changed calendar gets its version only when it is stored, so jobs that use calendars
             # must be planned again after that.
@@ -79,57 +76,59 @@ class Rollout:
             is_contended |= await self._apply_batch(await self._plan_again(batch) if is_stale else batch)
         return list(self._results.values())
 
-    def _plan_all(self, ctx: PlanContext) -> tuple[list[Step], list[int]]:
-        """Returns the steps that write, in stage order, and the ids of the dependent jobs to suppress during the
+    def _plan_all(self, ctx: PlanContext) -> tuple[list[Planned], list[int]]:
+        """Returns the plans that write, in stage order, and the ids of the dependent jobs to suppress during the
         rollout.
         """
-        steps = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda step: step[0].stage)
+        planned = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda one: one[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
-        if len(steps) < 2 or ctx.level < levels.LEVEL_3:
-            return steps, []
+        if len(planned) < 2 or ctx.level < levels.LEVEL_3:
+            return planned, []
         # Workflows need no suppression: their steps depend only on each other, and are retired in one command.
-        singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
-        job_keys = [keys.pack_id(job) for plan in singles for job in plan.retiring_jobs]
-        return steps, [keys.unpack_id(job_key) for job_key, _ in ctx.view.get_many(ctx.view.tables.waits, job_keys)]
+        singles = [plan for _, plan in planned if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
+        packed_jobs = [keys.pack_id(job) for plan in singles for job in plan.retiring_jobs]
+        return planned, [
+            keys.unpack_id(packed_job) for packed_job, _ in ctx.view.get_many(ctx.view.tables.waits, packed_jobs)
+        ]
 
-    async def _suppress_downstreams(self, steps: list[Step], downstreams: list[int]) -> None:
+    async def _suppress_downstreams(self, planned: list[Planned], downstreams: list[int]) -> None:
         """Suppresses the dependent jobs that this request will retire, so that only upstream successes can start them.
 
         A downstream job treats a retired upstream as skipped, which can satisfy a dependency rule such as ALL_DONE.
         Without suppression, retiring the upstream first could start the downstream job just before its own retirement.
         """
         if downstreams:
-            await self._raise_if_refused(steps)
+            await self._raise_if_refused(planned)
         for start in range(0, len(downstreams), HOLD_MAX_JOBS):
             suppress = command_pb2.SuppressJobs(jobs=downstreams[start : start + HOLD_MAX_JOBS])
             await self._gate.submit(command_pb2.Command(suppress_jobs=suppress), self._context)
 
-    async def _raise_if_refused(self, steps: list[Step]) -> None:
-        """Raises an error if any step needs a higher cluster level, or adds work while the disks are full."""
-        for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):
+    async def _raise_if_refused(self, planned: list[Planned]) -> None:
+        """Raises an error if any plan needs a higher cluster level, or adds work while the disks are full."""
+        for refusal in await self._gate.refusals([plan.command for _, plan in planned], self._context):
             if refusal is not None:
                 raise refusal
 
-    async def _apply_batch(self, steps: list[Step]) -> bool:
+    async def _apply_batch(self, planned: list[Planned]) -> bool:
         """Submits a batch, and plans and submits again after each conflict. Returns whether there was any conflict."""
         for round_number in range(_ROUNDS):
-            conflicted = await self._submit(steps)
+            conflicted = await self._submit(planned)
             if not conflicted:
                 return round_number > 0
             for _, plan in conflicted:
                 await wait_for_operations(self._gate, plan.declared.id, self._context)
-            steps = await self._plan_again(conflicted)
+            planned = await self._plan_again(conflicted)
         raise EtagMismatch("other callers keep changing the same resources; try again")
 
-    async def _submit(self, steps: list[Step]) -> list[Step]:
-        """Submits the steps' commands. Returns the steps that were not applied because their plans were out of date."""
-        commands, conflicted = [plan.command for _, plan in steps], []
-        await self._raise_if_refused(steps)
-        unscheduled = [job for _, plan in steps for job in plan.unscheduled_jobs]
+    async def _submit(self, planned: list[Planned]) -> list[Planned]:
+        """Submits the plans' commands. Returns the plans that were not applied because they were out of date."""
+        commands, conflicted = [plan.command for _, plan in planned], []
+        await self._raise_if_refused(planned)
+        unscheduled = [job for _, plan in planned for job in plan.unscheduled_jobs]
         await wait_for_ticks(self._gate, unscheduled, self._wall_ms, self._context)
         results = await self._gate.submit_many(commands, lambda *_: None, self._context)
-        for (resource, plan), (result, _) in zip(steps, results, strict=True):
+        for (resource, plan), (result, _) in zip(planned, results, strict=True):
             if isinstance(result, Ensured):
                 plan.result.id = result.id
             elif not isinstance(result, Rejected) or isinstance(result.error, EtagMismatch | CalendarChanged):
@@ -141,27 +140,27 @@ class Rollout:
                 raise result.error
         return conflicted
 
-    async def _plan_again(self, steps: list[Step]) -> list[Step]:
+    async def _plan_again(self, planned: list[Planned]) -> list[Planned]:
         await self._gate.wait_readable(job_pb2.ReadOptions(), self._context)
 
-        def plan(ctx: PlanContext) -> list[Step]:
+        def plan(ctx: PlanContext) -> list[Planned]:
             ctx.listed, ctx.pruned, ctx.planned = self._listed, self._pruned, dict(self._removed)
-            return self._record_results([(one, one.plan(ctx)) for one, _ in steps])
+            return self._record_results([(one, one.plan(ctx)) for one, _ in planned])
 
-        steps = await self._on_thread(plan)
-        await self._require_queues(steps)
-        return steps
+        planned = await self._on_thread(plan)
+        await self._require_queues(planned)
+        return planned
 
-    async def _require_queues(self, steps: list[Step]) -> None:
-        changed = [plan.declared for _, plan in steps if not plan.change.prunes]
+    async def _require_queues(self, planned: list[Planned]) -> None:
+        changed = [plan.declared for _, plan in planned if not plan.change.prunes]
         await require_queues(
             self._context, lambda _view: (job for one in changed for job in range(one.id, one.id + one.count))
         )
 
-    def _record_results(self, steps: list[Step]) -> list[Step]:
-        """Records the result of each plan, and returns the steps that write."""
-        self._results.update({resource.key: plan.result for resource, plan in steps})
-        return [(resource, plan) for resource, plan in steps if plan.writes]
+    def _record_results(self, planned: list[Planned]) -> list[Planned]:
+        """Records the result of each plan, and returns the plans that write."""
+        self._results.update({resource.key: plan.result for resource, plan in planned})
+        return [(resource, plan) for resource, plan in planned if plan.writes]
 
     async def _on_thread(self, work: Callable[[PlanContext], T]) -> T:
         def run() -> T:
@@ -173,11 +172,11 @@ class Rollout:
             return await run_until_abandoned(run)
 
 
-def _batches(steps: list[Step]) -> Iterator[list[Step]]:
-    """Splits the steps into consecutive batches of limited size. A batch never spans two stages."""
-    batch: list[Step] = []
+def _batches(planned: list[Planned]) -> Iterator[list[Planned]]:
+    """Splits the plans into consecutive batches of limited size. A batch never spans two stages."""
+    batch: list[Planned] = []
     jobs = size_bytes = stage = 0
-    for resource, plan in steps:
+    for resource, plan in planned:
         if batch and (jobs >= _BATCH_JOBS or size_bytes >= _BATCH_BYTES or resource.stage != stage):
             yield batch
             batch, jobs, size_bytes = [], 0, 0

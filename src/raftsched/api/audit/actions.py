@@ -154,8 +154,8 @@ def _payload_sizes(change: command_pb2.Ensure, view: View) -> dict[str, tuple[in
     updated = {one.job: one.settings.jobs[0] for one in change.updates if one.changes_payload}
     created = dict(zip(change.create.nodes or [""], change.create.jobs, strict=False))
     sizes = {}
-    for job_key, job_row in job_table.get_many(view, id_columns.pack_id_range(first, change.declaration.count)):
-        job = keys.unpack_id(job_key)
+    for packed_job, job_row in job_table.get_many(view, id_columns.pack_id_range(first, change.declaration.count)):
+        job = keys.unpack_id(packed_job)
         step = (view.get(view.tables.workflows, keys.workflow_node(first, job - first)) or b"").decode()
         if (new := updated.get(job, created.get(step))) is not None:
             sizes[step] = rows.number_at(job_row, rows.JOB_PAYLOAD_BYTES), len(new.payload)

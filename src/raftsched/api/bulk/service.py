@@ -29,7 +29,7 @@ from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
-from raftsched.state.queries.search.steps import Step, take
+from raftsched.state.queries.search.progress import Progress, take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
@@ -256,13 +256,13 @@ def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
     replay uses the job's current queue.
     """
     state, is_on_executions = view.state(), action.kind in ON_EXECUTIONS
-    for step in bulk_search.newest_first(view, action, state.executions if is_on_executions else state.jobs):
-        if step.found is not None:
-            item, row = step.found
+    for progress in bulk_search.newest_first(view, action, state.executions if is_on_executions else state.jobs):
+        if progress.found is not None:
+            item, row = progress.found
             yield rows.number_at(row, rows.EXECUTION_JOB) if is_on_executions else item
 
 
-def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Step[int]]:
+def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Progress[int]]:
     """Scans for a preview's matches, from `position` on: first the jobs or executions, and then the due jobs.
 
     Each part is scanned newest first. A position up to `newest_id` is an item's id in the first part. In the second
@@ -270,10 +270,10 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
     """
     newest_job = position - action.newest_id
     if newest_job <= 0:
-        yield from (step for step in bulk_search.newest_first(view, action, position) if step.position)
+        yield from (progress for progress in bulk_search.newest_first(view, action, position) if progress.position)
         newest_job = action.due_jobs.last_job_id
     for job, cost, found in bulk_due_jobs.newest_first(view, action, newest_job):
-        yield Step(action.newest_id + job, cost, (0, b"") if found else None)
+        yield Progress(action.newest_id + job, cost, (0, b"") if found else None)
 
 
 def _message(view: View, number: int) -> bulk_pb2.BulkAction:

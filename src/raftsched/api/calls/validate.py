@@ -199,12 +199,12 @@ def duration_ms(duration: Duration, field: str, *, low_ms: int, high_ms: int) ->
         )
     if nanos % _NANOS_PER_MS:
         raise InvalidField("not a whole number of milliseconds", field=field)
-    span_ms = milliseconds(duration)
-    if not low_ms <= span_ms <= high_ms:
+    length_ms = milliseconds(duration)
+    if not low_ms <= length_ms <= high_ms:
         raise InvalidField(
-            f"{span_text(span_ms)} is not within {span_text(low_ms)} – {span_text(high_ms)}", field=field
+            f"{duration_text(length_ms)} is not within {duration_text(low_ms)} – {duration_text(high_ms)}", field=field
         )
-    return span_ms
+    return length_ms
 
 
 def milliseconds(duration: Duration) -> int:
@@ -212,7 +212,7 @@ def milliseconds(duration: Duration) -> int:
     return duration.seconds * 1000 + duration.nanos // _NANOS_PER_MS
 
 
-def span_text(span_ms: int) -> str:
+def duration_text(length_ms: int) -> str:
     """Formats a duration for an error message, in the largest unit that divides it evenly."""
     for unit_ms, unit in (
         (limits.YEAR_MS, "year"),
@@ -220,10 +220,10 @@ def span_text(span_ms: int) -> str:
         (limits.HOUR_MS, "h"),
         (limits.SECOND_MS, "s"),
     ):
-        if span_ms and span_ms % unit_ms == 0:
-            count = span_ms // unit_ms
+        if length_ms and length_ms % unit_ms == 0:
+            count = length_ms // unit_ms
             return f"{count} {unit}{'s' if count > 1 and unit_ms >= limits.DAY_MS else ''}"
-    return f"{span_ms} ms" if span_ms else "0"
+    return f"{length_ms} ms" if length_ms else "0"
 
 
 def rate(per_s: float, field: str) -> int:

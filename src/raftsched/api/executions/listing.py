@@ -91,7 +91,7 @@ class DeadLetterListing:
         with store.read() as view:
             namespace = interned_id(view, keys.NAMESPACE, self._filter.namespace, "namespace")
             wanted, index = resolved_execution_filter(view, self._filter), view.state().applied_index
-            first_ms, last_ms = executions.dead_span_ms(view, namespace or 0)
+            first_ms, last_ms = executions.dead_bounds_ms(view, namespace or 0)
         workers: dict[int, str] = {}
         page = SearchPage[execution_pb2.DeadLetter, tuple[int, int]](
             lambda view, after: executions.dead_letters(view, wanted, after, backwards=self._backwards),

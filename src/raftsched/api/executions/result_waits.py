@@ -181,8 +181,8 @@ def _keys_in(changes: Sequence[Change]) -> list[int]:
     for change in changes:
         if change.type in IGNORED_EVENTS or change.alert:
             continue
-        if change.job_keys:
-            found += [-keys.unpack_id(job_key) for job_key in change.job_keys]
+        if change.packed_jobs:
+            found += [-keys.unpack_id(packed_job) for packed_job in change.packed_jobs]
         else:
             batch = change.executions
             found += batch.ids.tolist() + (-batch["job"]).tolist()

@@ -1,7 +1,7 @@
 """Explains what a job's running backfill is waiting for, for `raftsched why`.
 
 A backfill runs a recurring job for past ticks. The checks here mirror the rules by which the state machine advances a
-backfill (state/rules/firing/backfill_steps.py).
+backfill (state/rules/firing/backfill_slices.py).
 """
 
 from itertools import islice
@@ -80,5 +80,5 @@ def _overlapping_runs(ctx: ExplainContext, subject: JobRecord) -> dict[int, int]
     return found if len(found) >= capacity else {}
 
 
-def _jobs(ctx: ExplainContext, job_keys: list[bytes]) -> list[JobRecord]:
-    return [job for job_key in job_keys if (job := get_job(ctx.view, keys.unpack_id(job_key)))]
+def _jobs(ctx: ExplainContext, packed_jobs: list[bytes]) -> list[JobRecord]:
+    return [job for packed_job in packed_jobs if (job := get_job(ctx.view, keys.unpack_id(packed_job)))]

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftsched.api.jobs.messages import optional_timestamp
-from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
+from raftsched.model.phrases import counted, listed, moment, rough_duration, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.profiles import read_profile
@@ -50,7 +50,7 @@ class ExplainContext:
 
     def ahead(self, time_ms: int) -> str:
         """Formats a future time, as in "Sun 2027-03-28 03:00 CEST, in 2h"."""
-        return f"{self.at(time_ms)}, in {rough_span(time_ms - self.now_ms)}"
+        return f"{self.at(time_ms)}, in {rough_duration(time_ms - self.now_ms)}"
 
     def profile(self, number: int) -> Profile:
         return read_profile(self.view, keys.pack_small_id(number), by_namespace=self.machine.catalog.by_namespace)

@@ -11,7 +11,7 @@ from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
-from raftsched.model.phrases import counted, rough_span
+from raftsched.model.phrases import counted, rough_duration
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.occurrences import has_missed_deadline
@@ -61,8 +61,8 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
 def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:
     row = record.row
     state = "running on" if row.status == ExecutionState.RUNNING else "leased to"
-    span = rough_span(ctx.now_ms - (row.started_ms or row.leased_ms))
-    summary = f"{subject} has been {state} the worker {record.worker} for {span}, in attempt {row.attempt}"
+    duration = rough_duration(ctx.now_ms - (row.started_ms or row.leased_ms))
+    summary = f"{subject} has been {state} the worker {record.worker} for {duration}, in attempt {row.attempt}"
     if row.cancel_requested:
         return make_explanation(
             "RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop"
@@ -74,7 +74,7 @@ def _awaiting_retry(
     ctx: ExplainContext, record: ExecutionRecord, settings: command_pb2.Profile, subject: str
 ) -> Explanation:
     row = record.row
-    overdue = f"now, and has waited {rough_span(max(0, ctx.now_ms - row.changed_ms))} to be fired"
+    overdue = f"now, and has waited {rough_duration(max(0, ctx.now_ms - row.changed_ms))} to be fired"
     when = f"on {ctx.ahead(row.changed_ms)}" if row.changed_ms > ctx.now_ms else overdue
     can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.LEVEL_3
     retry = f"execution retry {record.id}" if can_retry else ""

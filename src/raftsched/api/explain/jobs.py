@@ -15,7 +15,7 @@ from raftsched.api.explain.occurrences import explain_annotations, explain_occur
 from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, lost_upstreams, unfinished_upstreams
 from raftsched.api.explain.waits import cancelled_with_tree
 from raftsched.api.schedules.preview import registered_plan, runs_left
-from raftsched.model.phrases import caller_name, counted, rough_span
+from raftsched.model.phrases import caller_name, counted, rough_duration
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.audit import last_pause, retirement
 from raftsched.state.queries.executions import execution_record
@@ -152,18 +152,20 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     does not expire, but exists only from cluster level 3 on. A cancelled job without such a record also gets None, so
     that it is explained as cancelled.
     """
-    job_key, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
-    if record is None and (job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, job_key)):
+    packed_job, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
+    if record is None and (
+        job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, packed_job)
+    ):
         return None
     # A paused step of a replaced workflow still has runs to finish once it is resumed, so explain the pause instead.
     if job.row.state == rows.JOB_BLOCKED_PAUSED and ctx.view.get(
-        ctx.view.tables.declared, declared_keys.awaited_job(job_key)
+        ctx.view.tables.declared, declared_keys.awaited_job(packed_job)
     ):
         return None
     is_pruned = (
         record.action.endswith("prune")
         if record
-        else retirement_flags.flag_of(ctx.view, job_key) == retirement_flags.PRUNED
+        else retirement_flags.flag_of(ctx.view, packed_job) == retirement_flags.PRUNED
     )
     subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
     summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"
@@ -191,7 +193,7 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
     tick_ms, paced_ms = job.row.scheduled_for_ms, ctx.extra(job.id, keys.EXTRA_PACED)
     due_ms = paced_ms or ctx.profile(job.row.profile).due_ms(job.id, tick_ms)
     if due_ms <= ctx.now_ms:
-        summary = f"{name} has been due for {rough_span(ctx.now_ms - due_ms)}, and waits to be fired"
+        summary = f"{name} has been due for {rough_duration(ctx.now_ms - due_ms)}, and waits to be fired"
         remedy = "add workers if this persists: jobs fire oldest first, as fast as workers take them"
         blocked = obstacles(ctx, ctx.profile(job.row.profile), f"{name} is due, and waits")
         return [*blocked, make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")]

@@ -4,10 +4,8 @@ The possible *obstacles* are a paused queue, missing workers, a concurrency or r
 A concurrency key limits how many executions of the jobs with that key run at once. An execution without an obstacle
 waits behind work of higher priority, or for a free worker.
 
-A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant, handler and concurrency key.
-Once a worker that is restricted to one namespace has connected, lanes are split by namespace too. A *profile* is the
-stored set of settings that similar jobs share. Levels 1 to 3 store ready executions in ranges, and a *mixed range* has
-those of many lanes that fired at once.
+The glossary defines *lane* and *profile*. Levels 1 to 3 store ready executions in ranges, and a *mixed range* has those
+of many lanes that fired at once.
 """
 
 from collections.abc import Iterator

@@ -9,7 +9,7 @@ from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lane_heads, lasting_obstacles, obstacle_kinds
 from raftsched.model.errors import QueueNotFound
-from raftsched.model.phrases import counted, rough_span
+from raftsched.model.phrases import counted, rough_duration
 from raftsched.model.suspicion import ALONE, is_suspect
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys
@@ -23,7 +23,9 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
     if not ctx.machine.queues.exists(ctx.view, name):
         raise QueueNotFound(field="queue", queue=name)
     stats = ctx.queue(name)
-    backlog = f"the backlog of {counted(stats.ready, 'execution')} has waited {rough_span(stats.oldest_ready_age_ms)}"
+    backlog = (
+        f"the backlog of {counted(stats.ready, 'execution')} has waited {rough_duration(stats.oldest_ready_age_ms)}"
+    )
     if found := list(lasting_obstacles(ctx, name, "", backlog if stats.ready else "new work would wait")):
         return found
     by_reason: dict[int, Explanation] = {}

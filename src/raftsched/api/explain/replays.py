@@ -10,7 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
 from raftsched.state.queries.jobs import waiting_job_of_key
 from raftsched.state.queries.search.executions import dead_letters
-from raftsched.state.queries.search.steps import take
+from raftsched.state.queries.search.progress import take
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
 from raftsched.store.executions import trees

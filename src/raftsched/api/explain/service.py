@@ -23,7 +23,7 @@ from raftsched.api.explain.queues import explain_queue
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
-from raftsched.model.phrases import listed, rough_span
+from raftsched.model.phrases import listed, rough_duration
 from raftsched.model.zones import zone
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import JobRecord, get_job, jobs_of_name
@@ -178,7 +178,9 @@ def _disks_full() -> Explanation:
 
 
 def _clock_ahead(known: ClusterView) -> Explanation:
-    summary = f"the cluster's clock is {rough_span(known.clock.ahead_ms)} ahead of the nodes' clocks, and stands still"
+    summary = (
+        f"the cluster's clock is {rough_duration(known.clock.ahead_ms)} ahead of the nodes' clocks, and stands still"
+    )
     return make_explanation(
         "CLOCK_AHEAD", summary, "correct the nodes' clocks, or wait until they catch up", "cluster status"
     )

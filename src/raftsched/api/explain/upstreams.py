@@ -50,12 +50,12 @@ def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.
     """Returns the tick of the job's newest instance before `before_ms` if that instance is still open, and
     otherwise 0.
     """
-    view, job_key = ctx.view, keys.pack_id(job.id)
+    view, packed_job = ctx.view, keys.pack_id(job.id)
     cursor = view.cursor(view.tables.waits)
-    if not (cursor.prev() if cursor.set_range(job_key + keys.pack_id(before_ms)) else cursor.last()):
+    if not (cursor.prev() if cursor.set_range(packed_job + keys.pack_id(before_ms)) else cursor.last()):
         return 0
     instance = cursor.key()[keys.WAIT_INSTANCE]
-    value = view.get(view.tables.waits, job_key + instance) if instance else None
+    value = view.get(view.tables.waits, packed_job + instance) if instance else None
     return keys.unpack_id(instance) if value and Instance.unpack(value).state == InstanceState.OPEN else 0
 
 

@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.phrases import sentence
 from raftsched.model.schedule_annotations import change_words, clock_change_annotations, clock_changes
 from raftsched.model.schedule_words import cron_words
-from raftsched.model.zones import Span
+from raftsched.model.zones import OffsetPeriod
 from raftsched.state.memory.catalog import MOST_INTERNED
 from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule
 from raftsched.store import keys, rows
@@ -58,7 +58,7 @@ def list_clock_changes(
     return [found[place] for place in sorted(found)], following
 
 
-def _message(change: Span, time_zone: str) -> forecast_pb2.ClockChange:
+def _message(change: OffsetPeriod, time_zone: str) -> forecast_pb2.ClockChange:
     return forecast_pb2.ClockChange(
         time_zone=time_zone,
         time=timestamp(change.start_s * 1000),

@@ -27,9 +27,9 @@ from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 
 MINUTE_MS = 60_000
-# No further shard is read after this many spans. A span has up to 64 jobs with consecutive ids and the same due time,
+# No further shard is read after this many ranges. A range has up to 64 jobs with consecutive ids and the same due time,
 # so even two million jobs that are due together stay below this limit.
-MAX_SPANS = 40_000
+MAX_RANGES = 40_000
 MAX_SAMPLED_JOBS = 5_000
 # The budget for computing later ticks, and (below) the cost of one job and one schedule. The unit is roughly a
 # microsecond.
@@ -64,11 +64,11 @@ class _Series(NamedTuple):
 def count_load(view: View, now_ms: int, minutes: int) -> Load:
     """Returns the forecast for the next `minutes` minutes.
 
-    Reads whole shards of the due index until MAX_SPANS is reached, and extrapolates from those to all shards.
+    Reads whole shards of the due index until MAX_RANGES is reached, and extrapolates from those to all shards.
     """
     count = _Count(view, now_ms, minutes)
     shards = 0
-    while shards < keys.SHARDS and count.work < MAX_SPANS:
+    while shards < keys.SHARDS and count.work < MAX_RANGES:
         count.read_shard(SHARD_ORDER[shards])
         shards += 1
     is_exact = count.add_later_ticks() and shards == keys.SHARDS
@@ -95,20 +95,20 @@ class _Count:
         self.by_minute = [0.0] * minutes
         self.overdue = 0
         self.work = 0
-        # The first job of each span of recurring jobs. `_places[i]` is the number of jobs before span i, and its last
+        # The first job of each range of recurring jobs. `_places[i]` is the number of jobs before range i, and its last
         # element is the total.
         self._recurring: list[int] = []
         self._places = [0]
         self._cron_ticks: dict[tuple[bytes, int], Sequence[int]] = {}
 
     def read_shard(self, shard: int) -> None:
-        found = reading.spans_until(self._view, shard, self._end_ms - 1)
+        found = reading.ranges_until(self._view, shard, self._end_ms - 1)
         sizes, is_ahead = arrays.ints(found["size"]), found["due_ms"] > self._now_ms
         self.overdue += int(sizes[~is_ahead].sum())
         minutes = (found["due_ms"][is_ahead] - self._start_ms) // MINUTE_MS
         for minute, jobs in enumerate(np.bincount(minutes, sizes[is_ahead]).tolist()):
             self.by_minute[minute] += jobs
-        is_tick = found["kind"] == ord(rows.DUE_TICK)
+        is_tick = found["entry_type"] == ord(rows.DUE_TICK)
         self._recurring += found["job"][is_tick].tolist()
         self._places += (self._places[-1] + sizes[is_tick].cumsum()).tolist()
         self.work += len(found)

@@ -58,8 +58,8 @@ def with_times(job: job_pb2.Job, now_ms: int) -> job_pb2.Job:
     kind = job.WhichOneof("schedule")
     if kind == "delay":
         timed.run_at.FromMilliseconds(now_ms + delay_ms(job, "delay"))
-    for bound, span_ms in zip(("start", "end"), bounds_of(job), strict=True):
-        if span_ms is None:
+    for bound, length_ms in zip(("start", "end"), bounds_of(job), strict=True):
+        if length_ms is None:
             continue
         field = f"{bound}_delay"
         if kind not in ("cron", "interval"):
@@ -69,8 +69,8 @@ def with_times(job: job_pb2.Job, now_ms: int) -> job_pb2.Job:
         timed.ClearField(field)
         # An interval's `start_delay` of 0 means the default, so leave the start unset: the first tick then comes one
         # interval from now.
-        if span_ms or (kind, bound) != ("interval", "start"):
-            getattr(getattr(timed, kind), bound).FromMilliseconds(now_ms + span_ms)
+        if length_ms or (kind, bound) != ("interval", "start"):
+            getattr(getattr(timed, kind), bound).FromMilliseconds(now_ms + length_ms)
     return timed
 
 

@@ -52,7 +52,7 @@ def _max_delay_ms(job: job_pb2.Job) -> int:
         raise InvalidField(problem, field="max_delay")
     max_ms = validate.duration_ms(job.max_delay, "max_delay", low_ms=0, high_ms=limits.MAX_DELAY_MAX_MS)
     if max_ms < (delay_ms := delays.delay_ms(job, "delay")):
-        raise InvalidField(f"must be at least the delay of {validate.span_text(delay_ms)}", field="max_delay")
+        raise InvalidField(f"must be at least the delay of {validate.duration_text(delay_ms)}", field="max_delay")
     return max_ms
 
 

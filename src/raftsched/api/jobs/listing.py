@@ -83,7 +83,7 @@ class JobListing:
             response.progress.fraction = (1 + progress(0, job, last_id + 1).fraction) / 2
         else:
             with store.read() as view:
-                first_ms, last_ms = jobs.due_span_ms(view)
+                first_ms, last_ms = jobs.due_bounds_ms(view)
             response.progress.fraction = progress(first_ms, due_ms + min(job / last_id, 1), last_ms + 1).fraction / 2
         return response
 

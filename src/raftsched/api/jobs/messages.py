@@ -18,7 +18,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
-from raftsched.state.queries.search.steps import Found
+from raftsched.state.queries.search.progress import Found
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import attempt_rows, families
@@ -55,13 +55,13 @@ def _optional_time_field(time_ms: int) -> dict[str, int] | None:
     return _time_field(time_ms) if time_ms else None
 
 
-def duration(span_ms: int) -> Duration:
-    seconds, ms = divmod(span_ms, 1000)
+def duration(length_ms: int) -> Duration:
+    seconds, ms = divmod(length_ms, 1000)
     return Duration(seconds=seconds, nanos=ms * 1_000_000)
 
 
-def optional_duration(span_ms: int) -> Duration | None:
-    return duration(span_ms) if span_ms else None
+def optional_duration(length_ms: int) -> Duration | None:
+    return duration(length_ms) if length_ms else None
 
 
 def _jitter_mode(profile: command_pb2.Profile) -> job_pb2.JitterMode:

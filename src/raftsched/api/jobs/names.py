@@ -32,11 +32,11 @@ Name = tuple[str, str]
 def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
     """Returns the id of the name's current job. Raises JobNotFound, with `field` as its field path."""
     namespace = namespace or DEFAULT_NAME
-    job_key = job_names.current_job(view, namespace, name)
-    if job_key is None:
+    packed_job = job_names.current_job(view, namespace, name)
+    if packed_job is None:
         message = f"There is no job named {name!r} in the namespace {namespace}."
         raise JobNotFound(message, field=field, namespace=namespace, name=name)
-    return keys.unpack_id(job_key)
+    return keys.unpack_id(packed_job)
 
 
 def checked_name(given: job_pb2.JobName, field: str) -> Name:

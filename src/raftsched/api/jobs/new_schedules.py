@@ -177,4 +177,4 @@ def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
 
 def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
     if time_ms > now_ms + limits.HORIZON_MS:
-        raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
+        raise InvalidField(f"more than {validate.duration_text(limits.HORIZON_MS)} from now", field=field)

@@ -28,7 +28,7 @@ from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1 import audit_pb2, job_pb2
 
-_TIMEOUT_STEP_S = 0.02
+_TIMEOUT_RESOLUTION_S = 0.02
 
 # A send's result, and its job as `read_created` returns it.
 Applied = tuple[Result, JobRecord | None]
@@ -80,7 +80,7 @@ class SendBatches:
         # Calls with about the same timeout share a timer.
         alike: dict[int, list[_Call]] = {}
         for call in calls:
-            alike.setdefault(round(call.timeout_s / _TIMEOUT_STEP_S), []).append(call)
+            alike.setdefault(round(call.timeout_s / _TIMEOUT_RESOLUTION_S), []).append(call)
         loop = asyncio.get_running_loop()
         timers = [loop.call_later(some[0].timeout_s, _expire, some) for some in alike.values()]
         try:

@@ -194,7 +194,8 @@ def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None
         max_ms = _backoff_ms(retry.max_backoff, "retry.max_backoff")
         if max_ms < initial_ms:
             raise InvalidField(
-                f"{validate.span_text(max_ms)} is less than the initial backoff of {validate.span_text(initial_ms)}",
+                f"{validate.duration_text(max_ms)} is less than the initial backoff of "
+                f"{validate.duration_text(initial_ms)}",
                 field="retry.max_backoff",
             )
     multiplier = retry.multiplier or limits.MULTIPLIER_DEFAULT

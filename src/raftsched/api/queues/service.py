@@ -28,7 +28,7 @@ from raftsched.state.queries.queues import count_retrying, count_scheduled, list
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View
-from raftsched.store.queues.history_rows import STEP_MS, Figures
+from raftsched.store.queues.history_rows import BUCKET_MS, Figures
 from raftsched.v1 import job_pb2, queue_pb2, queue_pb2_grpc
 
 
@@ -78,13 +78,13 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await require_level(levels.LEVEL_3, self._gate, context, "name")
 
         def read_view(view: View) -> queue_pb2.GetQueueHistoryResponse:
-            steps = queue_history(view, request.name, self._now_ms())
+            buckets = queue_history(view, request.name, self._now_ms())
             # A queue's history outlives its last job, so report "not found" only if the history is empty too.
-            if not any(map(any, steps.values())):
+            if not any(map(any, buckets.values())):
                 self._check_exists(view, request.name)
             return queue_pb2.GetQueueHistoryResponse(
-                steps=starmap(_step_message, steps.items()),
-                step_length=duration(STEP_MS),
+                steps=starmap(_bucket_message, buckets.items()),
+                step_length=duration(BUCKET_MS),
                 index=view.state().applied_index,
             )
 
@@ -217,7 +217,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         )
 
 
-def _step_message(start_ms: int, one: Figures) -> queue_pb2.QueueHistoryStep:
+def _bucket_message(start_ms: int, one: Figures) -> queue_pb2.QueueHistoryStep:
     return queue_pb2.QueueHistoryStep(
         start_time=timestamp(start_ms),
         succeeded=one.succeeded,

@@ -53,12 +53,12 @@ def with_excluded_ticks(
     reached_ms = until_ms
     evaluated, each_day = 0, ticks_per_day(job.schedule)
     each_hour = sum(len(parse_cron(expression).seconds_of_hour) for expression in schedule.expressions)
-    step_ms, each_step = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
+    stride_ms, each_stride = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
     while reached_ms > from_ms and evaluated < MAX_TICKS:
         is_near = may_exclude(schedule, reached_ms - DAY_MS, reached_ms)
-        before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (step_ms if is_near else DAY_MS))
+        before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (stride_ms if is_near else DAY_MS))
         if is_near and may_exclude(schedule, reached_ms, before_ms):
-            evaluated += each_step
+            evaluated += each_stride
             ticks_ms = [*excluded_by_calendars(schedule, reached_ms, before_ms), *ticks_ms]
     items = _merged(page.items, ticks_ms)
     following = page.next

@@ -37,8 +37,8 @@ def _check_gap(job: job_pb2.Job, gap_ms: int | None) -> None:
     jitter_ms = validate.milliseconds(job.jitter)
     if gap_ms is not None and 2 * jitter_ms > gap_ms:
         raise InvalidField(
-            f"{validate.span_text(jitter_ms)} is more than half the time between two ticks, which is"
-            f" {validate.span_text(gap_ms)} at the least; shorten it, or use jitter_mode AFTER",
+            f"{validate.duration_text(jitter_ms)} is more than half the time between two ticks, which is"
+            f" {validate.duration_text(gap_ms)} at the least; shorten it, or use jitter_mode AFTER",
             field="jitter",
         )
 

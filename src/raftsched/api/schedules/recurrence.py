@@ -146,7 +146,7 @@ def check_catch_up_interval(job: job_pb2.Job) -> None:
     pace_ms = validate.milliseconds(job.catch_up_interval)
     if between is not None and pace_ms >= between:
         raise InvalidField(
-            f"{validate.span_text(pace_ms)} is not shorter than the interval of {validate.span_text(between)}, "
+            f"{validate.duration_text(pace_ms)} is not shorter than the interval of {validate.duration_text(between)}, "
             "so the job would never catch up",
             field="catch_up_interval",
         )
@@ -186,8 +186,8 @@ def _seed(job: job_pb2.Job) -> str:
 
 
 def _every(cron: job_pb2.Cron) -> command_pb2.Schedule | None:
-    span_ms = every_ms(cron.expression)
-    if span_ms is None:
+    length_ms = every_ms(cron.expression)
+    if length_ms is None:
         return None
     for field in _OTHERS:
         if getattr(cron, field) != getattr(job_pb2.Cron(), field):
@@ -195,7 +195,7 @@ def _every(cron: job_pb2.Cron) -> command_pb2.Schedule | None:
                 "@every takes no other schedule settings; use an `interval` (--every) for a start or an end",
                 field=field,
             )
-    return command_pb2.Schedule(every_ms=span_ms)
+    return command_pb2.Schedule(every_ms=length_ms)
 
 
 def _cron(cron: job_pb2.Cron, seed: str, namespace: str, now_ms: int) -> command_pb2.Schedule:
@@ -270,7 +270,7 @@ def _check_count(items: Sequence[object], limit: int, field: str) -> None:
 def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:
     time_ms = validate.timestamp_ms(moment, field)
     if time_ms > now_ms + limits.HORIZON_MS:
-        raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
+        raise InvalidField(f"more than {validate.duration_text(limits.HORIZON_MS)} from now", field=field)
     return time_ms
 
 

@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
-from raftsched.state.queries.search.steps import Step
+from raftsched.state.queries.search.progress import Progress
 from raftsched.store.environment import Store, View
 from raftsched.v1 import job_pb2
 
@@ -28,7 +28,7 @@ PAGE_S = 0.03
 # The time limit does not end a page below this cost, so that a short search is complete in one page on any machine.
 PAGE_LEAST_COST = 8_000
 # A scan decodes rows in batches, and ends with its slice. So that the rest of a batch is not decoded in vain, the scan
-# continues within this budget, and leaves its steps to the next slices.
+# continues within this budget, and leaves its progress reports to the next slices.
 READ_AHEAD_COST = 500
 READ_AHEAD_S = 0.0005
 
@@ -42,7 +42,7 @@ class SearchPage(Generic[Item, Position]):
 
     def __init__(
         self,
-        scan: Callable[[View, Position], Iterable[Step[Position]]],
+        scan: Callable[[View, Position], Iterable[Progress[Position]]],
         make: Callable[[View, int, bytes], Item | None],
         *,
         limit: int,
@@ -53,9 +53,9 @@ class SearchPage(Generic[Item, Position]):
         self._end_s = self._clock() + PAGE_S
         self._cost = self._size_bytes = 0
         self.items: list[Item] = []
-        # The steps that were read ahead, from the position at which the last slice ended. They are valid only for views
-        # of the same applied index, because a later entry may remove what their rows refer to.
-        self._ahead: deque[Step[Position]] = deque()
+        # The progress reports that were read ahead, from the position at which the last slice ended. They are valid
+        # only for views of the same applied index, because a later entry may remove what their rows refer to.
+        self._ahead: deque[Progress[Position]] = deque()
         self._ahead_index = 0
 
     async def fill(self, store: Store, position: Position) -> Position | None:
@@ -75,10 +75,10 @@ class SearchPage(Generic[Item, Position]):
         """Scans from `start` until the slice's budget is used up. Returns the next position, or None at the end."""
         end_cost, end_s = min(self._cost + SLICE_COST, PAGE_MAX_COST), self._clock() + SLICE_S
         is_over = False
-        for step in (steps := self._steps(view, start)):
-            position, cost, found = step
+        for progress in (reports := self._reports(view, start)):
+            position, cost, found = progress
             if is_over:
-                self._read_ahead(step, steps)
+                self._read_ahead(progress, reports)
                 return position
             self._cost += cost
             if found is not None:
@@ -89,23 +89,23 @@ class SearchPage(Generic[Item, Position]):
             is_over = self._cost >= end_cost or self._clock() >= end_s or (found is not None and self._is_full())
         return None
 
-    def _steps(self, view: View, start: Position) -> Iterator[Step[Position]]:
-        """Yields the steps from `start` on: those in `_ahead`, and then those of a new scan."""
+    def _reports(self, view: View, start: Position) -> Iterator[Progress[Position]]:
+        """Yields the progress reports from `start` on: those in `_ahead`, and then those of a new scan."""
         if (index := view.state().applied_index) != self._ahead_index:
             self._ahead, self._ahead_index = deque(), index
         while len(self._ahead) > 1:
             yield self._ahead.popleft()
         yield from self._scan(view, self._ahead.pop().position if self._ahead else start)
 
-    def _read_ahead(self, unused: Step[Position], later: Iterator[Step[Position]]) -> None:
-        """Keeps the step at which a slice ends, and some later ones if the slice has begun a scan."""
+    def _read_ahead(self, unused: Progress[Position], later: Iterator[Progress[Position]]) -> None:
+        """Keeps the progress report at which a slice ends, and some later ones if the slice has begun a scan."""
         self._ahead.appendleft(unused)
         if len(self._ahead) > 1 or self._is_full():
             return
         cost, wanted, end_s = unused.cost, self._limit - len(self.items), self._clock() + READ_AHEAD_S
-        while wanted and cost < READ_AHEAD_COST and self._clock() < end_s and (step := next(later, None)):
-            self._ahead.append(step)
-            cost, wanted = cost + step.cost, wanted - (step.found is not None)
+        while wanted and cost < READ_AHEAD_COST and self._clock() < end_s and (progress := next(later, None)):
+            self._ahead.append(progress)
+            cost, wanted = cost + progress.cost, wanted - (progress.found is not None)
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST

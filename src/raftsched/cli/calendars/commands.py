@@ -62,8 +62,8 @@ def put(connection: Connection, name: str, file: Path, tz: ZoneInfo | None, name
     if connection.as_json:
         print_json(stored)
     else:
-        days, spans = _counted(len(stored.dates), "day"), _counted(len(stored.windows), "window")
-        click.echo(f"calendar {stored.name} has {days} and {spans}")
+        days, periods = _counted(len(stored.dates), "day"), _counted(len(stored.windows), "window")
+        click.echo(f"calendar {stored.name} has {days} and {periods}")
         if len(stored.dates) > 1:
             click.echo(f"it closes {describe_coverage(stored.dates)}")
 

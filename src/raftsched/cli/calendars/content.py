@@ -1,6 +1,6 @@
 """Accumulates the days and windows that a calendar file's parser finds, and enforces the size limits as they arrive.
 
-A calendar lists closed days, and closed spans of time called windows. Schedules that use it do not fire then.
+A calendar lists closed days, and closed periods of time called windows. Schedules that use it do not fire then.
 """
 
 from dataclasses import dataclass, field

@@ -1,6 +1,6 @@
 """Parses iCalendar files (RFC 5545) into a calendar, the times at which schedules must not fire.
 
-All-day events become closed days. Other events become windows, which are closed spans of time.
+All-day events become closed days. Other events become windows, which are closed periods of time.
 """
 
 import re

@@ -123,17 +123,17 @@ class _Column:
         return is_varied and "" not in self.days and not self.has_codes
 
 
-def find_ambiguities(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Ambiguity]:
+def find_ambiguities(table: Table, periods: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Ambiguity]:
     """Inspects the columns other than the dates, and returns an Ambiguity for each suspicious one.
 
-    `spans` maps each row's line number to its first and last day. `has_ends` is true if the table has a column of end
+    `periods` maps each row's line number to its first and last day. `has_ends` is true if the table has a column of end
     dates, in which case a column of durations is harmless.
     """
     found = [] if has_ends else list(_lengths(table))
     # The first rows of a long table are enough to show its structure.
-    spans = dict(islice(spans.items(), _INSPECTED_CELLS // len(table.names)))
-    columns = sorted(_columns(table, spans), key=lambda column: (len(column.days), "" in column.days))
-    days = {first for first, _ in spans.values()}
+    periods = dict(islice(periods.items(), _INSPECTED_CELLS // len(table.names)))
+    columns = sorted(_columns(table, periods), key=lambda column: (len(column.days), "" in column.days))
+    days = {first for first, _ in periods.values()}
     region = _region(columns, len(days))
     daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_FRACTION * (max(days) - min(days)).days else 0
     for column in columns:
@@ -175,15 +175,15 @@ def _lengths(table: Table) -> Iterator[Ambiguity]:
             yield Ambiguity(f"the column {table.label(at)!r} gives lengths: {advice}", is_fatal=True)
 
 
-def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Column]:
+def _columns(table: Table, periods: dict[int, tuple[date, date]]) -> Iterator[_Column]:
     """Yields the columns worth inspecting: not constants, dates, times, row numbers, durations or parts of the date."""
     for at, name in enumerate(table.names):
         days = defaultdict(list)
-        for number, (first, _) in spans.items():
+        for number, (first, _) in periods.items():
             days[table.rows[number][at].casefold()].append(first)
-        column = _Column(table.label(at), title_of(name), dict(days), len(spans))
-        lengths = (table.rows[number][at] == str((last - first).days + 1) for number, (first, last) in spans.items())
-        is_row_number = at == 0 and len(days) == len(spans) and all(map(str.isdecimal, days))
+        column = _Column(table.label(at), title_of(name), dict(days), len(periods))
+        lengths = (table.rows[number][at] == str((last - first).days + 1) for number, (first, last) in periods.items())
+        is_row_number = at == 0 and len(days) == len(periods) and all(map(str.isdecimal, days))
         if len(days) < 2 or is_row_number or all(lengths) or _LENGTH_TITLE.fullmatch(column.title):
             continue
         if not all(DATE_PATTERN.search(value) or is_time(value) for value in days if value) and not _follows_date(

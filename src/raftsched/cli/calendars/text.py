@@ -1,6 +1,6 @@
 """Parses plain-text and CSV calendar files, which list the times at which schedules must not fire.
 
-Each line has a day, a range of days or a window (a span between two times of day), and optionally a name. A line that
+Each line has a day, a range of days or a window (a period between two times of day), and optionally a name. A line that
 may contain a date is either parsed or rejected, never skipped silently. Only headings and headers above the first date
 are skipped.
 """
@@ -96,11 +96,11 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
         content.warnings.append(
             f"dates are read with the {first} first; to be explicit, write YYYY-MM-DD or give --date-order {order}"
         )
-    spans: dict[str, tuple[date, date]] = {}
+    periods: dict[str, tuple[date, date]] = {}
     for number, entry in entries.items():
-        if entry not in spans:
+        if entry not in periods:
             with _at_line(number):
-                spans[entry] = _add_entry(entry, options, content)
+                periods[entry] = _add_entry(entry, options, content)
     if not entries and any(map(_without_comment, lines)):
         raise ValueError(f"the file has no date: {LINE_FORMS}")
     regions = [at for at in {table.column(one.column) for one in options.where} if is_region(table, at)]
@@ -111,7 +111,7 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
     has_chosen_rows = options.every_row or any(table.column(one.column) not in regions for one in options.where)
     if entries and not has_chosen_rows:
         for ambiguity in find_ambiguities(
-            table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends
+            table, {number: periods[entry] for number, entry in entries.items()}, has_ends=has_ends
         ):
             # An ambiguity is a sign that not every row of the table is one closed day. A strong sign, such as a
             # column of statuses or lengths, is fatal: it rejects the file. But with --date-column the user has asked
@@ -200,7 +200,7 @@ def _entries(
     starts, ends = _starts_and_ends(table, dated, options)
     if len(starts) == len(ends) == 1 and starts != ends:
         rows = table.rows.items()
-        return {number: _span(titles, row, row[starts[0]], row[ends[0]], content) for number, row in rows}, True
+        return {number: _period(titles, row, row[starts[0]], row[ends[0]], content) for number, row in rows}, True
     if len(dated) > 1 or options.end_column:
         raise ValueError(
             f"{'several' if len(dated) > 1 else 'too few'} columns hold dates "
@@ -233,7 +233,7 @@ def _starts_and_ends(table: Table, dated: list[int], options: TextOptions) -> tu
     return [at for at in dated if START_TITLE.search(titles[at])] or [at for at in dated if at not in ends], ends
 
 
-def _span(titles: list[str], row: list[str], start: str, end: str, content: CalendarContent) -> str:
+def _period(titles: list[str], row: list[str], start: str, end: str, content: CalendarContent) -> str:
     """Joins a row's start and end into "START/END", including their times of day if those are in separate columns."""
     times = [cell for title, cell in zip(titles, row, strict=False) if is_time(cell) and "reminder" not in title]
     if len(times) == 2:

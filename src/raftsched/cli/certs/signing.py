@@ -72,7 +72,7 @@ def new_ca(days: int) -> SigningCa:
     """Creates a self-signed CA that is valid for `days`."""
     key, now = new_key(), datetime.now(UTC)
     # gRPC looks up an issuer by name, so two CAs in one bundle need different names.
-    name = subject(f"raftsched authority {secrets.token_hex(4)}")  # released name
+    name = subject(f"raftsched authority {secrets.token_hex(4)}")
     builder = _builder(name, name, key.public_key(), now, now + timedelta(days=days), is_ca=True)
     return SigningCa(builder.sign(key, hashes.SHA256()), key)
 

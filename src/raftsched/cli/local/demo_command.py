@@ -43,7 +43,7 @@ from raftsched.client.errors import JobRunning
 NODES = 3
 WORKERS = 2
 # The demo's timeline, in seconds after the first job is due.
-JOBS_SPAN_S = 20.0
+JOBS_PERIOD_S = 20.0
 KILL_AFTER_S = 5.0
 RESTART_AFTER_S = 11.0
 
@@ -114,22 +114,22 @@ class _Demo:
         ):
             self._start()
             first_run = datetime.now(UTC) + timedelta(seconds=_LEAD_S)
-            span = timedelta(seconds=JOBS_SPAN_S)
-            registered = register(client, first_run, span)
+            period = timedelta(seconds=JOBS_PERIOD_S)
+            registered = register(client, first_run, period)
             jobs_begin_s = time.monotonic() + _LEAD_S
             self._print(
-                f"registered {ONCE_JOBS} one-off jobs over the next {JOBS_SPAN_S:.0f} s, {len(CRON_PERIODS_S)} cron "
+                f"registered {ONCE_JOBS} one-off jobs over the next {JOBS_PERIOD_S:.0f} s, {len(CRON_PERIODS_S)} cron "
                 f"jobs, {FLAKY_JOBS} jobs that fail at first, {DOOMED_JOBS} that always fail"
             )
             self._watch_until(jobs_begin_s + KILL_AFTER_S)
             killed = self._kill_leader()
-            repeated = client.create_many(once_jobs(first_run, span), request_id="demo-once")
+            repeated = client.create_many(once_jobs(first_run, period), request_id="demo-once")
             self._print(
                 "sent the batch of one-off jobs again with the same request_id, which must create no duplicates"
             )
             self._watch_until(jobs_begin_s + RESTART_AFTER_S)
             self._restart(killed)
-            self._watch_until(jobs_begin_s + JOBS_SPAN_S)
+            self._watch_until(jobs_begin_s + JOBS_PERIOD_S)
             self._cancel_crons(client, registered)
             self._wait_until_idle(client)
             checks = self._run_checks(client, registered)

@@ -37,12 +37,12 @@ class Registered:
     ticking: dict[int, int]
 
 
-def once_jobs(first_run: datetime, span: timedelta) -> list[JobSpec]:
-    """Returns the specs of the one-off jobs, spread evenly over `span`."""
+def once_jobs(first_run: datetime, period: timedelta) -> list[JobSpec]:
+    """Returns the specs of the one-off jobs, spread evenly over `period`."""
     return [
         JobSpec(
             ONCE_HANDLER,
-            run_at=first_run + span * number / ONCE_JOBS,
+            run_at=first_run + period * number / ONCE_JOBS,
             payload={"number": number},
             labels={KIND: "once"},
         )
@@ -50,13 +50,13 @@ def once_jobs(first_run: datetime, span: timedelta) -> list[JobSpec]:
     ]
 
 
-def register(client: SyncClient, first_run: datetime, span: timedelta) -> Registered:
+def register(client: SyncClient, first_run: datetime, period: timedelta) -> Registered:
     """Registers all demo jobs: the one-offs in two atomic batches, and the cron jobs one by one."""
-    once = client.create_many(once_jobs(first_run, span), request_id="demo-once")
+    once = client.create_many(once_jobs(first_run, period), request_id="demo-once")
     flaky = [
         JobSpec(
             FLAKY_HANDLER,
-            run_at=first_run + span * number / FLAKY_JOBS,
+            run_at=first_run + period * number / FLAKY_JOBS,
             labels={KIND: "flaky"},
             retry=RetryPolicy(max_attempts=FLAKY_FAILURES + 1, initial_backoff=_QUICK),
         )
@@ -65,7 +65,7 @@ def register(client: SyncClient, first_run: datetime, span: timedelta) -> Regist
     doomed = [
         JobSpec(
             DOOMED_HANDLER,
-            run_at=first_run + span * number / DOOMED_JOBS,
+            run_at=first_run + period * number / DOOMED_JOBS,
             labels={KIND: "doomed"},
             retry=RetryPolicy(max_attempts=DOOMED_ATTEMPTS, initial_backoff=_QUICK),
         )

@@ -307,7 +307,7 @@ def _retention(key: str, value: Any, directory: Path) -> dict[str, Any]:
 def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
     settings = _parts(key, value, directory)
     if "authority" in settings and not settings["authority"].is_file():
-        raise ValueError(f"{key}.authority: there is no file {settings['authority']}")  # released name
+        raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
     # `allow_webhooks` and `secrets_dir` move out of the alerts table to the top level of the settings, under the names
     # of the command-line options that can override them.

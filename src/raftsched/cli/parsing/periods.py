@@ -1,6 +1,6 @@
 """Parses a calendar's days, day ranges and time windows, in which schedules do not fire.
 
-A window is a span between two instants. Calendar files and `apply` files share these parsers.
+A window is a period between two instants. Calendar files and `apply` files share these parsers.
 """
 
 import re

@@ -12,7 +12,7 @@ from raftsched.cli.printing.output import duration_ms, print_facts, print_json, 
 from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Queue, WorkerStatus
-from raftsched.model.phrases import rough_span
+from raftsched.model.phrases import rough_duration
 
 _NAME = click.argument("name", type=QUEUE)
 _LIMIT = click.option(
@@ -146,7 +146,7 @@ def _state(found: Queue) -> str:
 
 
 def _age(found: Queue) -> str | None:
-    return None if found.oldest_ready_age is None else rough_span(duration_ms(found.oldest_ready_age))
+    return None if found.oldest_ready_age is None else rough_duration(duration_ms(found.oldest_ready_age))
 
 
 def _rate(per_s: float) -> str:

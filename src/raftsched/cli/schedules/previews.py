@@ -19,8 +19,8 @@ def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
     An interval (@every) counts from `after_ms`.
     """
     is_alone = len(wanted.expressions) == 1 and not (wanted.exclude or wanted.calendars or wanted.start_ms)
-    if is_alone and (span_ms := every_ms(wanted.expressions[0])) is not None:
-        return Plan(first_ms=after_ms + span_ms, every_ms=span_ms, end_ms=wanted.end_ms or 0)
+    if is_alone and (length_ms := every_ms(wanted.expressions[0])) is not None:
+        return Plan(first_ms=after_ms + length_ms, every_ms=length_ms, end_ms=wanted.end_ms or 0)
     return Plan(wanted)
 
 

@@ -19,7 +19,7 @@ from raftsched.client.alerts import (
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import as_span, assign, build, extend, member_name, set_duration, set_labels
+from raftsched.client.messages.fields import as_duration, assign, build, extend, member_name, set_duration, set_labels
 from raftsched.client.transport import blocking
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2
@@ -104,7 +104,7 @@ class AlertCalls(ClientPart):
         _set_job(rule, job)
         set_labels(rule, labels or {})
         if threshold is not None:
-            set_duration(rule.threshold, as_span(threshold, "threshold"), "threshold")
+            set_duration(rule.threshold, as_duration(threshold, "threshold"), "threshold")
         reasons = ["SKIP_REASON_" + member_name(SkipReason, one, "skip_reasons") for one in skip_reasons]
         extend(rule, "skip_reasons", reasons)
         extend(rule, "channels", [channels] if isinstance(channels, str) else channels)

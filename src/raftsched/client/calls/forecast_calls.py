@@ -6,7 +6,15 @@ from datetime import UTC, datetime
 from raftsched.client import forecasts
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, enum_value, optional_time, set_time, span_value, time_value, within
+from raftsched.client.messages.fields import (
+    build,
+    duration_value,
+    enum_value,
+    optional_time,
+    set_time,
+    time_value,
+    within,
+)
 from raftsched.client.messages.names import key_fields
 from raftsched.client.queues import rates_value
 from raftsched.client.transport.delays import with_times
@@ -123,7 +131,7 @@ def _clock_change(parts: Sequence[forecast_pb2.ClockChange]) -> forecasts.ClockC
     return forecasts.ClockChange(
         time_zone=parts[0].time_zone,
         time=time_value(parts[0].time),
-        shift=span_value(parts[0].shift),
+        shift=duration_value(parts[0].shift),
         note=parts[0].note,
         jobs=sum(part.jobs for part in parts),
         affected=tuple(

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from raftsched.client.calls.long_polls import Key, LongPolls, current_scope
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, WaitTimeout
-from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
@@ -128,7 +128,7 @@ def pause_after_s(waited_s: float) -> float:
 
 def timeout_seconds(timeout: float | timedelta | None) -> float:
     """Returns the timeout in seconds, or infinity for None. Raises InvalidField."""
-    return math.inf if timeout is None or timeout == math.inf else as_span(timeout, "timeout").total_seconds()
+    return math.inf if timeout is None or timeout == math.inf else as_duration(timeout, "timeout").total_seconds()
 
 
 class _Watch:

@@ -17,6 +17,7 @@ from raftsched.client.messages.convert_schedules import SCHEDULE_FIELDS, recurre
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import (
     assign,
+    duration_value,
     enum_value,
     extend,
     member_name,
@@ -24,7 +25,6 @@ from raftsched.client.messages.fields import (
     require,
     set_duration,
     set_labels,
-    span_value,
     time_value,
     within,
 )
@@ -177,7 +177,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) 
         labels=dict(job.labels),
         run_at=time_value(job.run_at) if schedule == "run_at" else None,
         cron=job.cron.expression if schedule == "cron" else None,
-        every=span_value(job.interval.every) if schedule == "interval" else None,
+        every=duration_value(job.interval.every) if schedule == "interval" else None,
         time_zone=job.cron.time_zone or "UTC" if schedule == "cron" else "",
         start=optional_time(recurrence(job), "start"),
         end=optional_time(recurrence(job), "end"),
@@ -216,7 +216,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) 
         children=from_message(values.ChildCounts, job.children) if job.HasField("children") else None,
         pause_time=optional_time(job, "pause_time"),
         retention=values.Retention(
-            max_age=span_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
+            max_age=duration_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
             max_executions=job.retention.max_executions,
         ),
     )
@@ -228,12 +228,12 @@ def _retry_value(serialized: bytes) -> values.RetryPolicy:
     retry = job_pb2.RetryPolicy.FromString(serialized)
     return values.RetryPolicy(
         max_attempts=retry.max_attempts,
-        initial_backoff=span_value(retry.initial_backoff),
-        max_backoff=span_value(retry.max_backoff),
+        initial_backoff=duration_value(retry.initial_backoff),
+        max_backoff=duration_value(retry.max_backoff),
         multiplier=retry.multiplier,
         jitter=retry.jitter,
         backoff=enum_value(values.Backoff, job_pb2.Backoff.Name, retry.backoff, "BACKOFF_"),
-        max_elapsed=span_value(retry.max_elapsed) if retry.HasField("max_elapsed") else None,
+        max_elapsed=duration_value(retry.max_elapsed) if retry.HasField("max_elapsed") else None,
         non_retryable_errors=tuple(retry.non_retryable_errors),
     )
 
@@ -336,8 +336,8 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
     return from_message(
         cluster_values.ClusterStatus,
         status,
-        clock_ahead=span_value(status.clock_ahead) or None,
-        clock_set_back_by=span_value(status.clock_set_back_by) or None,
+        clock_ahead=duration_value(status.clock_ahead) or None,
+        clock_set_back_by=duration_value(status.clock_set_back_by) or None,
         level=status.level or 1,
         highest_level=status.highest_level or 1,
     )

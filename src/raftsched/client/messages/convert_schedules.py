@@ -11,11 +11,11 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages import quartz
 from raftsched.client.messages.fields import (
     EPOCH,
-    as_span,
+    as_duration,
     assign,
     counted_from,
     extend,
-    is_span,
+    is_duration,
     member_name,
     require,
     set_duration,
@@ -70,7 +70,7 @@ def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
     """Sets or replaces the time of a one-off job. Raises InvalidField."""
     if spec.run_at is not None:
         set_time(job.run_at, spec.run_at, "run_at")
-    elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
+    elif spec.delay is not None and (delay := as_duration(spec.delay, "delay")):
         set_duration(job.delay, delay, "delay")
     else:
         # The spec has neither a time nor a delay, and the cluster runs a job with a past time now. The epoch is used
@@ -79,8 +79,8 @@ def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
 
 
 def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta | float) -> None:
-    if is_span(value):
-        set_duration(getattr(job, f"{bound}_delay"), as_span(value, bound), bound)
+    if is_duration(value):
+        set_duration(getattr(job, f"{bound}_delay"), as_duration(value, bound), bound)
     else:
         set_time(getattr(recurrence(job), bound), value, bound)
 

@@ -15,7 +15,7 @@ from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.client.messages.fields import enum_value, span_value, time_value
+from raftsched.client.messages.fields import duration_value, enum_value, time_value
 
 T = TypeVar("T")
 
@@ -58,7 +58,7 @@ def _converter(annotation: Any, field: Any) -> Callable[[Any], Any]:
     if field.message_type is Timestamp.DESCRIPTOR:
         return time_value
     if annotation is timedelta:
-        return span_value
+        return duration_value
     if field.message_type is not None:
         return partial(from_message, annotation)
     if issubclass(annotation, StrEnum):

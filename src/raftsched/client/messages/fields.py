@@ -25,8 +25,8 @@ M = TypeVar("M", bound=Message)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # Use datetime's own subtraction, because some subclasses override it with different semantics.
 _subtract = datetime.__sub__
-_MAX_SPAN = timedelta(days=36_600)
-# A number this large is probably a Unix timestamp, and is not accepted as a duration by `is_span`.
+_MAX_DURATION = timedelta(days=36_600)
+# A number this large is probably a Unix timestamp, and is not accepted as a duration by `is_duration`.
 _MIN_TIMESTAMP_S = 1_000_000_000
 
 # A cache of enum members by wire number. It pays off because decoding one job looks up eight of them.
@@ -176,7 +176,7 @@ def set_time(message: Timestamp, value: object, field: str) -> None:
 def set_duration(message: Duration, value: timedelta | float, field: str) -> None:
     """Sets a Duration from a timedelta or a number of seconds. Raises InvalidField."""
     if not isinstance(value, timedelta):
-        value = as_span(value, field)
+        value = as_duration(value, field)
     message.SetInParent()
     if value.days == 0:
         # A non-negative duration of less than a day, the common case, is set directly. Protobuf's `FromTimedelta` would
@@ -186,22 +186,22 @@ def set_duration(message: Duration, value: timedelta | float, field: str) -> Non
         fill(lambda: message.FromTimedelta(value), field)
 
 
-def as_span(value: float | timedelta, field: str) -> timedelta:
+def as_duration(value: float | timedelta, field: str) -> timedelta:
     """Returns the value as a timedelta, rounded up to milliseconds. Raises InvalidField unless it is 0 to 100 years."""
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if (
         isinstance(seconds, bool)
         or not isinstance(seconds, int | float)
-        or not 0 <= seconds <= _MAX_SPAN.total_seconds()
+        or not 0 <= seconds <= _MAX_DURATION.total_seconds()
     ):
         raise InvalidField(
             f"{reprlib.repr(value)} is not a timedelta or a number of seconds, from 0 to 100 years", field=field
         )
-    span = timedelta(seconds=seconds)
-    return span + -span % timedelta(milliseconds=1)
+    duration = timedelta(seconds=seconds)
+    return duration + -duration % timedelta(milliseconds=1)
 
 
-def is_span(value: object) -> TypeGuard[float | timedelta]:
+def is_duration(value: object) -> TypeGuard[float | timedelta]:
     """Whether an argument that may be a datetime or a duration is a duration.
 
     A number counts as a duration in seconds only below `_MIN_TIMESTAMP_S`, because a larger one is probably a Unix
@@ -218,7 +218,7 @@ def optional_time(message: Message, field: str) -> datetime | None:
     return time_value(getattr(message, field)) if message.HasField(field) else None
 
 
-def span_value(message: Duration) -> timedelta:
+def duration_value(message: Duration) -> timedelta:
     return timedelta(seconds=message.seconds, microseconds=message.nanos // 1000)
 
 

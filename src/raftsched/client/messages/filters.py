@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypedDict, TypeVar
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.fields import as_span, assign, extend, is_span, member_name, set_labels, set_time
+from raftsched.client.messages.fields import as_duration, assign, extend, is_duration, member_name, set_labels, set_time
 from raftsched.client.values import ExecutionState, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -102,7 +102,7 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
                 raise InvalidField(f"{value!r} is neither the id nor the name of a job", field=name)
             assign(message, "job_name" if isinstance(value, str) else "job_id", value, name)
         elif name in ("since", "until"):
-            time = datetime.now(UTC) - as_span(value, name) if is_span(value) else value
+            time = datetime.now(UTC) - as_duration(value, name) if is_duration(value) else value
             set_time(getattr(message, name), time, name)
         elif name == "labels":
             set_labels(message, value)

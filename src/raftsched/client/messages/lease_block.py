@@ -8,25 +8,29 @@ from raftsched.client.draining import Draining
 from raftsched.v1 import worker_pb2
 
 
-class Block:
+class LeaseBlock:
     """The columns of one LeaseBatch, indexed by an execution's position in the block.
 
-    Columns that most handlers need are copied into lists up front, and the others on first use. A *kind* is a set of
-    job settings that many executions share, such as the handler, the queue and the run timeout. `kind_indexes` has each
-    execution's index into `kinds`, or is empty if all use kind 0. An empty `payloads` means no payloads.
+    Columns that most handlers need are copied into lists up front, and the others on first use. `settings` has the sets
+    of job settings that many executions share, such as the handler, the queue and the run timeout. `settings_indexes`
+    has each execution's index into `settings`, or is empty if all use index 0. An empty `payloads` means no payloads.
 
-    Pass `kinds` if the batch refers to kinds of earlier batches (`LeaseBatch.known_kinds`).
+    Pass `settings` if the batch refers to settings of earlier batches (`LeaseBatch.known_kinds`).
     """
 
     def __init__(
-        self, batch: worker_pb2.LeaseBatch, *, received_ms: int, kinds: Mapping[int, worker_pb2.JobKind] | None = None
+        self,
+        batch: worker_pb2.LeaseBatch,
+        *,
+        received_ms: int,
+        settings: Mapping[int, worker_pb2.JobKind] | None = None,
     ) -> None:
         self.batch = batch
         self.token = batch.token
         self.ids = batch.execution_ids[:]
         self.count = len(self.ids)
-        self.kinds = kinds or dict(enumerate(batch.kinds))
-        self.kind_indexes = batch.kind_indexes[:]
+        self.settings = settings or dict(enumerate(batch.kinds))
+        self.settings_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
         # When the block arrived, by the wall clock.
         self.received_ms = received_ms
@@ -61,12 +65,12 @@ class Block:
             raise RuntimeError("this execution belongs to no worker, so it cannot reach the cluster")
         return self.calls
 
-    def kind(self, index: int) -> worker_pb2.JobKind:
-        return self.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
+    def settings_of(self, index: int) -> worker_pb2.JobKind:
+        return self.settings[self.settings_indexes[index] if self.settings_indexes else 0]
 
     def tenant(self, index: int) -> str:
         tenants = self.batch.tenants
-        return tenants[index] if tenants else self.kind(index).tenant
+        return tenants[index] if tenants else self.settings_of(index).tenant
 
     def trace(self, index: int) -> worker_pb2.TraceContext | None:
         """Returns the trace context of the call that caused this execution, or None.
@@ -93,7 +97,7 @@ class Block:
             job_ids=[batch.job_ids[index]],
             scheduled_for_ms=[batch.scheduled_for_ms[index]],
             attempts=[batch.attempts[index]] if batch.attempts else [],
-            kinds=[self.kind(index)],
+            kinds=[self.settings_of(index)],
             tenants=batch.tenants[index : index + 1],
             payloads=[self.payloads[index]] if self.payloads else [],
             traces=[trace] if (trace := self.trace(index)) else [],

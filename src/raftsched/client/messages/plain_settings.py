@@ -12,7 +12,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from raftsched.client.messages.fields import assign, member_name, set_duration, span_value
+from raftsched.client.messages.fields import assign, duration_value, member_name, set_duration
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -62,7 +62,7 @@ def plain_settings(job: Message) -> dict[str, Any]:
     """Returns a Job message's plain settings as arguments for `Job`. An unknown enum value becomes UNSPECIFIED."""
     settings = {name: getattr(job, name) for name in SCALARS}
     for name in DURATIONS:
-        settings[name] = span_value(getattr(job, name)) if job.HasField(name) else None
+        settings[name] = duration_value(getattr(job, name)) if job.HasField(name) else None
     for name, members in _MEMBERS.items():
         settings[name] = members.get(getattr(job, name), members[0])
     # An unset `Job.jitter` is a zero timedelta, whereas other unset durations are None.

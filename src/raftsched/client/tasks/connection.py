@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftsched.client.async_client import Client
 from raftsched.client.errors import ClientClosed, InvalidField, RaftschedError
-from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.threadless import ThreadlessClient
 from raftsched.client.transport import stand_in
@@ -91,10 +91,10 @@ class Connected:
 
     @send_timeout.setter
     def send_timeout(self, timeout: timedelta | float | None) -> None:
-        span = None if timeout is None else as_span(timeout, "send_timeout")
-        if span is not None and not span:
+        duration = None if timeout is None else as_duration(timeout, "send_timeout")
+        if duration is not None and not duration:
             raise InvalidField("must be longer than 0", field="send_timeout")
-        self._send_timeout = span
+        self._send_timeout = duration
 
     @property
     def client(self) -> SyncClient:

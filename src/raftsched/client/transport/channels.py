@@ -290,7 +290,7 @@ class ChannelPool(NodePool):
         await self._close_unused()
 
     def _pick(self) -> Node:
-        return self._first_healthy(0, step=1)
+        return self._first_healthy(0, advance=1)
 
     async def _attempt(
         self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float

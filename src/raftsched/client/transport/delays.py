@@ -15,7 +15,7 @@ from typing import TypeVar, cast
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
 from raftsched.client.messages.convert_schedules import recurrence
-from raftsched.client.messages.fields import set_time, span_value, time_value
+from raftsched.client.messages.fields import duration_value, set_time, time_value
 from raftsched.client.messages.task_payloads import attached_rules, has_rules
 from raftsched.client.transport import blocking
 from raftsched.client.transport.repeats import first_id_of_repeat
@@ -128,13 +128,13 @@ def with_times(request: WithJobs, now: datetime) -> WithJobs:
     timed = copy.deepcopy(request)
     for job in _jobs(timed):
         if job.HasField("delay"):
-            set_time(job.run_at, now + span_value(job.delay), "delay")
-        if job.HasField("interval") and not span_value(job.start_delay):
+            set_time(job.run_at, now + duration_value(job.delay), "delay")
+        if job.HasField("interval") and not duration_value(job.start_delay):
             # A zero delay needs no time, because an interval starts now by default, by the node's clock.
             job.ClearField("start_delay")
         for bound, field in (("start", "start_delay"), ("end", "end_delay")):
             if job.HasField(field):
-                set_time(getattr(recurrence(job), bound), now + span_value(getattr(job, field)), bound)
+                set_time(getattr(recurrence(job), bound), now + duration_value(getattr(job, field)), bound)
                 job.ClearField(field)
     return timed
 
@@ -147,7 +147,7 @@ def _jobs(request: _WithJobs) -> Sequence[job_pb2.Job]:
 
 def _counts_from_client(job: job_pb2.Job) -> bool:
     """Whether `with_times` gives the job a time that depends on the client's clock."""
-    has_start = bool(span_value(job.start_delay)) if job.HasField("interval") else job.HasField("start_delay")
+    has_start = bool(duration_value(job.start_delay)) if job.HasField("interval") else job.HasField("start_delay")
     return has_start or job.HasField("delay") or job.HasField("end_delay")
 
 
@@ -169,9 +169,9 @@ async def _original_now(client: ClientPart, request: _WithJobs, first_job_id: in
     start = stored.cron.start if stored.HasField("cron") else stored.next_run_time
     times = {"delay": stored.run_at, "end_delay": recurrence(stored).end, "start_delay": start}
     field = next(filter(job.HasField, times))
-    then, created = time_value(times[field]) - span_value(getattr(job, field)), time_value(stored.create_time)
+    then, created = time_value(times[field]) - duration_value(getattr(job, field)), time_value(stored.create_time)
     if field == "start_delay" and stored.HasField("interval"):
         # An interval job stores only its next tick, so step back by the whole intervals that have passed.
-        every = span_value(stored.interval.every)
+        every = duration_value(stored.interval.every)
         then -= max(0, round((then - created) / every)) * every
     return then if abs(then - created) <= _MAX_CREATE_LAG else None

@@ -310,15 +310,15 @@ class NodePool(ABC):
         where = ", ".join(self.addresses) + (problem and f", and {problem}")
         logger.warning("no node responds at %s; trying for another %.0f s", where, left_s)
 
-    def _first_healthy(self, shift: int, step: int) -> Node:
-        """Returns the first node from `_next + shift` on that is not cooling down, and moves `_next` `step` past it.
+    def _first_healthy(self, shift: int, advance: int) -> Node:
+        """Returns the first node from `_next + shift` on that is not cooling down, and moves `_next` `advance` past it.
 
         If all are cooling down, it returns the one whose cooldown ends first.
         """
         now_s, nodes, start = blocking.now_s(), self._nodes, self._next
         for offset in range(len(nodes)):
             if (node := nodes[(start + shift + offset) % len(nodes)]).cooldown_until_s <= now_s:
-                self._next = (start + offset + step) % len(nodes)
+                self._next = (start + offset + advance) % len(nodes)
                 return node
         return min(nodes, key=lambda node: node.cooldown_until_s)
 

@@ -62,7 +62,7 @@ class Connection:
         self._common_headers = (
             (":method", "POST"),
             (":scheme", "http" if tls is None else "https"),
-            (":authority", address.removeprefix("dns:").lstrip("/")),  # released name
+            (":authority", address.removeprefix("dns:").lstrip("/")),
         )
 
     @property
@@ -87,8 +87,8 @@ class Connection:
                 stream = ByteStream(family) if tls is None else TlsByteStream(family, tls, resolver.host)
                 try:
                     connection = cls(address, (family, to), tls, stream)
-                    for step in (partial(stream.connect, to), stream.handshake, connection._handshake):
-                        await step(until_s + free_s)
+                    for phase in (partial(stream.connect, to), stream.handshake, connection._handshake):
+                        await phase(until_s + free_s)
                         free_s = min(blocking.now_s() - began_s, _FREE_HANDSHAKE_S)
                 except BaseException:
                     stream.close()

@@ -57,7 +57,7 @@ class PemFiles:
     ) -> None:
         if (certificate is None) != (key is None):
             raise InvalidField("and key belong together; give both or neither", field="certificate")
-        given = zip(_PARTS, (authority, certificate, key), strict=True)  # released name
+        given = zip(_PARTS, (authority, certificate, key), strict=True)
         self._paths = {part: Path(path).absolute() for part, path in given if path is not None}
         # The files in use. A reload replaces the whole value, so that other threads never see a mixture. The first
         # files may have an expired certificate, since they work with nodes that ask for none.

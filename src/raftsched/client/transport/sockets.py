@@ -132,7 +132,7 @@ class SocketPool(NodePool):
 
     def _pick(self) -> Node:
         # The process id spreads the children of one parent over the nodes.
-        return self._first_healthy(os.getpid(), step=0)
+        return self._first_healthy(os.getpid(), advance=0)
 
     async def _attempt(
         self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float

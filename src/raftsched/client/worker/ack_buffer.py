@@ -21,7 +21,7 @@ from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.results import VALUE_TYPES, encoding_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger("raftsched.client.worker.outbox")
@@ -30,7 +30,7 @@ logger = logging.getLogger("raftsched.client.worker.outbox")
 # hundred executions.
 _FLUSH_AFTER_S = 0.002
 # While more results are about to follow (see `is_streaming`), a flush is delayed by up to this long. It is cheapest for
-# the cluster if one message acknowledges a whole block.
+# the cluster if one message acknowledges a whole lease block.
 _MAX_LINGER_S = 0.05
 # The buffer is flushed when it has this many results.
 _FLUSH_AT = 2_000
@@ -76,8 +76,8 @@ class _ResultMessage:
     """An Ack or Fail message that has not been confirmed yet."""
 
     message: worker_pb2.WorkerMessage
-    # Each block that has results in the message, with the number of those results. `executions` is their sum.
-    blocks: list[tuple[LeasedBlock, int]]
+    # Each lease block that has results in the message, with the number of those results. `executions` is their sum.
+    blocks: list[tuple[HeldLeaseBlock, int]]
     executions: int
     # The size of the results, error texts and notes (output and progress). The ids and times are not counted: they are
     # small, and the number of executions that the worker leases bounds them.
@@ -152,7 +152,7 @@ class AckBuffer:
 
     A result passes through three stages:
 
-    1. Buffered: in its block's `done_` columns or in `_failures`, until the next flush builds a message.
+    1. Buffered: in its lease block's `done_` columns or in `_failures`, until the next flush builds a message.
     2. Waiting: in a message in `_waiting`, until there is a stream and free space in the send window. A new message
        whose `size_bytes` is 0 needs only a stream.
     3. In flight: in a message in `_sent`, until its Confirm arrives. A timeout, a lost stream or a Confirm with `retry`
@@ -180,7 +180,7 @@ class AckBuffer:
         self,
         *,
         choose_route: ChooseRoute,
-        on_resolved: Callable[[LeasedBlock, int], None],
+        on_resolved: Callable[[HeldLeaseBlock, int], None],
         on_flush: Callable[[], None],
         counts: ResultCounts,
         on_ready: Callable[[], None] | None = None,
@@ -203,13 +203,13 @@ class AckBuffer:
         self._on_flush = on_flush
         self._is_streaming = is_streaming
         self._is_idle = is_idle
-        # The blocks that have buffered successes, that is, whose `done_ids` is not empty.
-        self._dirty: list[LeasedBlock] = []
+        # The lease blocks that have buffered successes, that is, whose `done_ids` is not empty.
+        self._dirty: list[HeldLeaseBlock] = []
         # The bytes buffered for the next Ack and for the next Fail, including notes.
         self._result_bytes = 0
         self._error_bytes = 0
         # The buffered failures and snoozes, as (block, execution id, started_ms, ended_ms, report).
-        self._failures: list[tuple[LeasedBlock, int, int, int, Report]] = []
+        self._failures: list[tuple[HeldLeaseBlock, int, int, int, Report]] = []
         # Callbacks for failures that may be confirmed as dead letters, by (fencing token, execution id).
         self._watched: dict[tuple[int, int], Callable[[], None]] = {}
         # Notes (output and progress) for the next Ack and for the next Fail.
@@ -243,7 +243,7 @@ class AckBuffer:
             await self._confirmed
 
     def succeeded(
-        self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
+        self, block: HeldLeaseBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None:
         """Buffers a success. This is on the hot path of every execution. `result` is at most 64 KiB."""
         if not block.done_ids:
@@ -262,7 +262,7 @@ class AckBuffer:
         elif self.pending == FULL_EXCHANGE:
             self._send_by(-math.inf)
 
-    def failed(self, block: LeasedBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
+    def failed(self, block: HeldLeaseBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """Buffers a failure or a snooze."""
         self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
@@ -276,12 +276,12 @@ class AckBuffer:
         ):
             self.flush()
 
-    def watch(self, block: LeasedBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
+    def watch(self, block: HeldLeaseBlock, execution_id: int, on_dead_letter: Callable[[], None]) -> None:
         """Calls `on_dead_letter` if the cluster confirms this execution's failure as a dead letter. Used for Sentry."""
         if not self._closed:
             self._watched[block.token, execution_id] = on_dead_letter
 
-    def is_watched(self, block: LeasedBlock, execution_id: int) -> bool:
+    def is_watched(self, block: HeldLeaseBlock, execution_id: int) -> bool:
         return (block.token, execution_id) in self._watched
 
     def add_note(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
@@ -398,7 +398,7 @@ class AckBuffer:
             if (on_dead_letter := self._watched.pop(attempt, None)) is not None and attempt in dead:
                 on_dead_letter()
 
-    def _add_result(self, block: LeasedBlock, result: bytes) -> None:
+    def _add_result(self, block: HeldLeaseBlock, result: bytes) -> None:
         """Appends a result to `block.done_results` and `block.done_encodings`.
 
         Those lists stay empty until a success has a result. They are then padded with empty results for the earlier
@@ -413,7 +413,7 @@ class AckBuffer:
         block.done_encodings.append(encoding_of(result))
         self._result_bytes += len(result)
 
-    def _send_before_timeout(self, block: LeasedBlock) -> None:
+    def _send_before_timeout(self, block: HeldLeaseBlock) -> None:
         if timeout_ms := block.shortest_run_timeout_ms:
             self._send_by(block.received_s + timeout_ms / 1000 - _TIMEOUT_MARGIN_S)
 
@@ -439,7 +439,7 @@ class AckBuffer:
 
     def _take_completed(self) -> _ResultMessage:
         message = worker_pb2.WorkerMessage()
-        blocks: list[tuple[LeasedBlock, int]] = []
+        blocks: list[tuple[HeldLeaseBlock, int]] = []
         executions = 0
         for block in self._dirty:
             count = len(block.done_ids)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, RaftschedError
-from raftsched.client.messages.fields import as_span, require
+from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import Registrar, keep_registered
@@ -399,7 +399,7 @@ class Worker(TaskApp):
                 processes=self.processes or os.cpu_count() or 1,
                 prefetch_limit=self.prefetch_limit,
                 recycling=Recycling(self.max_jobs_per_process, memory_limit_bytes(self.max_memory)),
-                stuck_after_s=as_span(self.stuck_after, "stuck_after").total_seconds(),
+                stuck_after_s=as_duration(self.stuck_after, "stuck_after").total_seconds(),
                 credentials=credentials,
                 token=self.token,
             )
@@ -499,7 +499,7 @@ class Worker(TaskApp):
         if self.max_jobs_per_process is not None:
             _check_count(self.max_jobs_per_process, "max_jobs_per_process")
         memory_limit_bytes(self.max_memory)
-        if as_span(self.stuck_after, "stuck_after") <= timedelta(0):
+        if as_duration(self.stuck_after, "stuck_after") <= timedelta(0):
             raise InvalidField("must be longer than 0 seconds", field="stuck_after")
 
     def _warn_of_unused_settings(self) -> None:
@@ -567,7 +567,7 @@ def _checked_grace(grace: timedelta | float) -> timedelta:
 
     Raises InvalidField now for a value that would otherwise fail only at shutdown.
     """
-    return grace if isinstance(grace, timedelta) else as_span(grace, "grace")
+    return grace if isinstance(grace, timedelta) else as_duration(grace, "grace")
 
 
 def _check_count(count: int, field: str) -> None:

@@ -8,7 +8,7 @@ from types import FrameType
 from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, WAITING_CLASS, Report, report_of
 from raftsched.client.worker import sentry
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.logs import FailureLog
 from raftsched.client.worker.stacks import Raised, TracedFailure, user_frames
 
@@ -41,7 +41,7 @@ class FailureReporter:
     def __init__(self) -> None:
         self._log = FailureLog()
 
-    def add(self, block: LeasedBlock, context: Context, error: BaseException, report: Report) -> None:
+    def add(self, block: HeldLeaseBlock, context: Context, error: BaseException, report: Report) -> None:
         """Reports a handler that raised.
 
         If the attempt was the execution's last, the failure is logged as an error and sent to Sentry immediately. It
@@ -54,13 +54,15 @@ class FailureReporter:
             _notify_sentry(block, context, error, is_last=is_last)
         self._log.add(context, error, report, is_last=is_last)
 
-    def add_timeout(self, block: LeasedBlock, context: Context, stack_frames: Iterable[tuple[FrameType, int]]) -> None:
+    def add_timeout(
+        self, block: HeldLeaseBlock, context: Context, stack_frames: Iterable[tuple[FrameType, int]]
+    ) -> None:
         """Reports an attempt that exceeded its run timeout. It is logged here only if no attempt is left.
 
         `stack_frames` holds the handler's frames and line numbers at the timeout. It is empty if the handler never
         started, or ran in a process.
         """
-        timeout_ms = block.kind(context.location[1]).run_timeout_ms
+        timeout_ms = block.settings_of(context.location[1]).run_timeout_ms
         report, frames, is_last = timeout_report(timeout_ms), user_frames(stack_frames), _has_no_attempt_left(context)
         stack = traceback.format_list([(frame.file, frame.line, frame.function, None) for frame in frames])
         detailed = report._replace(error="".join((f"{report.error}\n", *stack)).rstrip())
@@ -73,7 +75,7 @@ class FailureReporter:
         self._log.close()
 
 
-def _notify_sentry(block: LeasedBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
+def _notify_sentry(block: HeldLeaseBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
     """Sends the error to Sentry if the failure makes the execution a dead letter.
 
     With `is_last`, the worker knows that no retry follows, and sends the error now. Otherwise the retry policy's

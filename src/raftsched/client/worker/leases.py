@@ -1,9 +1,9 @@
 """Tracks the leases that a worker holds.
 
-The cluster leases executions in blocks: one `LeaseBatch` message under one fencing token. `Session` wraps each message
-in a `LeasedBlock`, and keeps it in a `LeaseTable` until all its executions are *resolved*: their results are confirmed,
-or the worker has given them up. Heartbeats list the tokens in that table, and the cluster takes back any lease that
-they omit.
+The cluster leases executions in lease blocks: one `LeaseBatch` message under one fencing token. `Session` wraps each
+message in a `HeldLeaseBlock`, and keeps it in a `LeaseTable` until all its executions are *resolved*: their results are
+confirmed, or the worker has given them up. Heartbeats list the tokens in that table, and the cluster takes back any
+lease that they omit.
 """
 
 import logging
@@ -13,7 +13,7 @@ from typing import Protocol
 
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import Report
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.worker.handlers import Handler
 from raftsched.v1 import execution_pb2, worker_pb2
 
@@ -21,17 +21,17 @@ logger = logging.getLogger(__name__)
 
 
 class ResultSink(Protocol):
-    """Receives the results of a block's executions. `AckBuffer` implements it, and documents the methods."""
+    """Receives the results of a lease block's executions. `AckBuffer` implements it, and documents the methods."""
 
     def succeeded(
-        self, block: "LeasedBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
+        self, block: "HeldLeaseBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None: ...
 
     def failed(
-        self, block: "LeasedBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report
+        self, block: "HeldLeaseBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report
     ) -> None: ...
 
-    def watch(self, block: "LeasedBlock", execution_id: int, on_dead_letter: Callable[[], None]) -> None: ...
+    def watch(self, block: "HeldLeaseBlock", execution_id: int, on_dead_letter: Callable[[], None]) -> None: ...
 
     def add_note(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None: ...
 
@@ -39,8 +39,8 @@ class ResultSink(Protocol):
     def is_backed_up(self) -> bool: ...
 
 
-class LeasedBlock(Block):
-    """A block of executions that this worker has leased. They start in order, and finish in any order.
+class HeldLeaseBlock(LeaseBlock):
+    """A lease block of executions that this worker has leased. They start in order, and finish in any order.
 
     Executions are addressed by their index in the block. Only the event loop changes a block: `RunnerPool` advances
     `next`, the pool and `Session` add to `dropped`, `AckBuffer` fills and clears the `done_` columns, and `LeaseTable`
@@ -61,14 +61,14 @@ class LeasedBlock(Block):
         received_ms: int,
         received_s: float,
         calls: HandlerCalls | None = None,
-        kinds: Mapping[int, worker_pb2.JobKind] | None = None,
+        settings: Mapping[int, worker_pb2.JobKind] | None = None,
     ) -> None:
-        super().__init__(batch, received_ms=received_ms, kinds=kinds)
-        # `handlers[i]` runs the executions whose job settings are `kinds[i]`.
+        super().__init__(batch, received_ms=received_ms, settings=settings)
+        # `handlers[i]` runs the executions whose job settings are `settings[i]`.
         self.handlers = handlers
         self.ack_buffer = ack_buffer
         self.calls = calls
-        # When the block arrived, by the monotonic clock. The worker counts run timeouts from this time.
+        # When the lease block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
         # The index of the next execution for `RunnerPool` to take. Each lower index has started, was dropped, or is
         # waiting in the pool for a free process.
@@ -88,11 +88,11 @@ class LeasedBlock(Block):
 
     @cached_property
     def shortest_run_timeout_ms(self) -> int:
-        """The shortest run timeout of the block's executions, or 0 if none has one."""
-        return min({kind.run_timeout_ms for kind in self.kinds.values()} - {0}, default=0)
+        """The shortest run timeout of the lease block's executions, or 0 if none has one."""
+        return min({one.run_timeout_ms for one in self.settings.values()} - {0}, default=0)
 
     def handler(self, index: int) -> Handler:
-        return self.handlers[self.kind_indexes[index] if self.kind_indexes else 0]
+        return self.handlers[self.settings_indexes[index] if self.settings_indexes else 0]
 
     def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""
@@ -106,7 +106,7 @@ class LeasedBlock(Block):
 
 
 class LeaseTable:
-    """The blocks of one session that still have unresolved executions. Only the event loop uses it.
+    """The lease blocks of one session that still have unresolved executions. Only the event loop uses it.
 
     Invariant: a token is a key only while its list is not empty. Heartbeats therefore list a token for exactly as long
     as the worker is responsible for an execution under it.
@@ -114,31 +114,31 @@ class LeaseTable:
 
     def __init__(self) -> None:
         # Blocks by fencing token. A token has several blocks if its lease arrived in several messages.
-        self._blocks: dict[int, list[LeasedBlock]] = {}
+        self._blocks: dict[int, list[HeldLeaseBlock]] = {}
 
     def tokens(self) -> list[int]:
         """Returns the fencing tokens to list in a heartbeat."""
         return list(self._blocks)
 
     def ids_under(self, token: int) -> set[int]:
-        """Returns the ids of all executions in the blocks that the table still has under this token."""
+        """Returns the ids of all executions in the lease blocks that the table still has under this token."""
         return {execution_id for block in self._blocks.get(token, ()) for execution_id in block.ids}
 
-    def add(self, block: LeasedBlock) -> None:
+    def add(self, block: HeldLeaseBlock) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             jobs = list(block.batch.job_ids)
             logger.debug("leased", extra={"token": block.token, "executions": list(block.ids), "jobs": jobs})
         self._blocks.setdefault(block.token, []).append(block)
 
-    def find(self, token: int, execution_id: int) -> tuple[LeasedBlock, int] | None:
-        """Returns the block that contains the execution under this token and the execution's index, or None."""
+    def find(self, token: int, execution_id: int) -> tuple[HeldLeaseBlock, int] | None:
+        """Returns the lease block that contains the execution under this token and the execution's index, or None."""
         for block in self._blocks.get(token, ()):
             if execution_id in block.ids:
                 return block, block.ids.index(execution_id)
         return None
 
-    def resolve(self, block: LeasedBlock, count: int) -> None:
-        """Counts `count` executions of the block as resolved, and removes the block when none is left."""
+    def resolve(self, block: HeldLeaseBlock, count: int) -> None:
+        """Counts `count` executions of the lease block as resolved, and removes the block when none is left."""
         block.unresolved -= count
         if block.unresolved <= 0:
             blocks = self._blocks.get(block.token, [])
@@ -148,8 +148,8 @@ class LeaseTable:
                 self._blocks.pop(block.token, None)
 
 
-# Executions that the worker gives up, as pairs of a block and indexes into it.
-Released = list[tuple[LeasedBlock, list[int]]]
+# Executions that the worker gives up, as pairs of a lease block and indexes into it.
+Released = list[tuple[HeldLeaseBlock, list[int]]]
 # Executions per Release message. A node closes the stream if one message names more than 10,000.
 _MAX_PER_RELEASE = 5_000
 

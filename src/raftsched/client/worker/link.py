@@ -283,7 +283,7 @@ class Link:
             stream.credit.receive(len(message.lease_batch.execution_ids))
             if self._draining:
                 session.release(message.lease_batch.token, message.lease_batch.execution_ids)
-            elif (block := session.take(message.lease_batch, stream.kinds)) is not None:
+            elif (block := session.take(message.lease_batch, stream.settings)) is not None:
                 self._policy.leased(block.shortest_run_timeout_ms)
                 self._stalls.start()
                 self._waits.start()

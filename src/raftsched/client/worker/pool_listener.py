@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 
 
 @dataclass(frozen=True, slots=True)
 class Running:
     """An execution whose handler is running. `started_ms` is read from the wall clock."""
 
-    block: LeasedBlock
+    block: HeldLeaseBlock
     index: int
     started_ms: int
 

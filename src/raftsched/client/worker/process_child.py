@@ -21,7 +21,7 @@ from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
 from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import Report, report_of
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import encode_result
 from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.outcomes import Suspended
@@ -231,7 +231,7 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
 
 
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
-    block = Block(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
+    block = LeaseBlock(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
     block.calls, block.draining = pipe, draining
     context = Context(block, 0, run.started_ms)
     context.notes = _PipedNotes(pipe, author_of(context))

@@ -26,7 +26,7 @@ from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry
 from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
-from raftsched.client.worker.leases import LeasedBlock, Released
+from raftsched.client.worker.leases import HeldLeaseBlock, Released
 from raftsched.client.worker.logs import current_execution
 from raftsched.client.worker.pool_listener import PoolListener
 from raftsched.client.worker.processes import HandlerProcesses
@@ -118,11 +118,11 @@ class RunnerPool:
         self._has_sentry = False
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads, recycling)
-        # The blocks that still have executions for a runner to take (`next < count`), oldest first.
-        self._waiting: deque[LeasedBlock] = deque()
+        # The lease blocks that still have executions for a runner to take (`next < count`), oldest first.
+        self._waiting: deque[HeldLeaseBlock] = deque()
         # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
         # go before `_waiting` once a process is free.
-        self._awaiting_process: deque[tuple[LeasedBlock, int]] = deque()
+        self._awaiting_process: deque[tuple[HeldLeaseBlock, int]] = deque()
         # The runners whose tasks have not ended. The watchdog reads this same set.
         self._runners: set[Runner] = set()
         # Attempts that blocked the event loop until their lease was lost, each with the stack at which it blocked. If
@@ -195,8 +195,8 @@ class RunnerPool:
         """Returns the contexts of the running handlers."""
         return [runner.current for runner in self._runners if runner.current is not None]
 
-    def add(self, block: LeasedBlock) -> None:
-        """Queues the block's executions, which start as slots become free."""
+    def add(self, block: HeldLeaseBlock) -> None:
+        """Queues the lease block's executions, which start as slots become free."""
         self._accepted += block.count - len(block.dropped)
         self.occupied_s()
         self._has_sentry = sentry.is_active()
@@ -213,7 +213,7 @@ class RunnerPool:
         """
         self._unramped = self._concurrency - self.running
 
-    def drop(self, block: LeasedBlock, index: int) -> bool:
+    def drop(self, block: HeldLeaseBlock, index: int) -> bool:
         """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
         if (block, index) in self._awaiting_process:
             self._awaiting_process.remove((block, index))
@@ -223,13 +223,13 @@ class RunnerPool:
         self._accepted -= 1
         return True
 
-    def report_unstarted_timeout(self, block: LeasedBlock, index: int) -> None:
+    def report_unstarted_timeout(self, block: HeldLeaseBlock, index: int) -> None:
         """Reports a dropped execution whose run timeout expired while it was waiting, to the log and to Sentry."""
         self._failures.add_timeout(block, Context(block, index, _wall_ms()), ())
 
     def drop_unstarted(self) -> Released:
         """Drops all executions that have not started, and returns them."""
-        dropped: dict[LeasedBlock, list[int]] = {}
+        dropped: dict[HeldLeaseBlock, list[int]] = {}
         for block, index in self._awaiting_process:
             dropped.setdefault(block, []).append(index)
         for block in self._waiting:
@@ -243,12 +243,12 @@ class RunnerPool:
         self.occupied_s()
         return list(dropped.items())
 
-    def waiting(self) -> list[tuple[LeasedBlock, range]]:
+    def waiting(self) -> list[tuple[HeldLeaseBlock, range]]:
         """Returns the executions that wait for a process or a slot. The ranges of indexes may include dropped ones."""
         skipped = [(block, range(index, index + 1)) for block, index in self._awaiting_process]
         return skipped + [(block, range(block.next, block.count)) for block in self._waiting]
 
-    def stop(self, block: LeasedBlock, index: int, reason: StopReason) -> bool:
+    def stop(self, block: HeldLeaseBlock, index: int, reason: StopReason) -> bool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
         for runner in self._runners:
             if runner.current is not None and runner.block is block and runner.index == index:
@@ -445,7 +445,7 @@ class RunnerPool:
                 return
             if block.dropped and index in block.dropped:
                 continue
-            handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
+            handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
             mode = handler.mode
             if mode is PROCESS and not processes.has_capacity:
                 awaiting_process.append((block, index))
@@ -548,7 +548,7 @@ class RunnerPool:
         if not self._waiting or self._awaiting_process or self._blockers or (block := self._waiting[0]).dropped:
             return None
         index = block.next
-        handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
+        handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
         if handler.mode is not THREAD or tracing.spans is not None or self._has_sentry:
             return None
         result, done_block = b"" if returned is None else encode_result(returned), runner.block

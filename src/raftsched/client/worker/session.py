@@ -15,7 +15,7 @@ from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCounts, Route
 from raftsched.client.worker.failures import timeout_report
 from raftsched.client.worker.handlers import HandlerRegistry
-from raftsched.client.worker.leases import LeasedBlock, LeaseTable, release_messages
+from raftsched.client.worker.leases import HeldLeaseBlock, LeaseTable, release_messages
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2
@@ -210,23 +210,25 @@ class Session:
         if forgotten:
             logger.warning("%d results were not confirmed: these executions run again", forgotten)
 
-    def take(self, batch: worker_pb2.LeaseBatch, stream_kinds: Sequence[worker_pb2.JobKind] = ()) -> LeasedBlock | None:
+    def take(
+        self, batch: worker_pb2.LeaseBatch, stream_settings: Sequence[worker_pb2.JobKind] = ()
+    ) -> HeldLeaseBlock | None:
         """Accepts a lease, and queues its executions in the pool. Returns None if the lease is ignored.
 
-        Duplicate and already cancelled executions are dropped. `stream_kinds` is `NodeStream.kinds`.
+        Duplicate and already cancelled executions are dropped. `stream_settings` is `NodeStream.settings`.
         """
         self.check_suspend()
         if self.lapsed or not batch.execution_ids:
             # A lease that is empty, or arrives while the session may have expired, is ignored. The next heartbeat omits
             # its fencing token, so the cluster takes it back.
             return None
-        table = stream_kinds or batch.kinds
-        kinds = {index: table[index] for index in set(batch.kind_indexes[:] or (0,))}
-        handlers = self._handlers.all_for([kind.handler for kind in kinds.values()])
-        block = LeasedBlock(
+        table = stream_settings or batch.kinds
+        settings = {index: table[index] for index in set(batch.kind_indexes[:] or (0,))}
+        handlers = self._handlers.all_for([one.handler for one in settings.values()])
+        block = HeldLeaseBlock(
             batch,
-            kinds=kinds,
-            handlers=dict(zip(kinds, handlers, strict=True)),
+            settings=settings,
+            handlers=dict(zip(settings, handlers, strict=True)),
             ack_buffer=self.ack_buffer,
             received_ms=int(time.time() * 1000),
             received_s=self._pool.now_s(),
@@ -315,13 +317,13 @@ class Session:
         self.ack_buffer.route_gained()
         self._resend_releases(None)
 
-    def _forget(self, block: LeasedBlock, index: int) -> None:
+    def _forget(self, block: HeldLeaseBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""
         if self.ack_buffer.is_watched(block, block.ids[index]):
             # The execution's run timeout has expired, and the cluster has already recorded that. The failure is sent
             # only because the node's Confirm of it says whether the execution became a dead letter, which must be
             # reported to Sentry.
-            report = timeout_report(block.kind(index).run_timeout_ms)
+            report = timeout_report(block.settings_of(index).run_timeout_ms)
             self.ack_buffer.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
         else:
             self._leases.resolve(block, 1)

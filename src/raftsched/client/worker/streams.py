@@ -98,7 +98,7 @@ class NodeStream:
     3. `is_half_closed`: after `half_close`, the queued messages are written and the node sends its last responses.
     4. Ended, from any state: `_close` resets the connection's state, and `run` reconnects after a backoff.
 
-    Invariant: the credit, the pace, the kinds and the send queue belong to one connection, and the next one starts
+    Invariant: the credit, the pace, the settings and the send queue belong to one connection, and the next one starts
     without them. The owner resends whatever must not be lost.
     """
 
@@ -115,8 +115,8 @@ class NodeStream:
         # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
         self.uses_exchanges = False
         self.pace = Pace()
-        # The kinds of the latest LeaseBatch, including its `known_kinds`. Empty without exchanges.
-        self.kinds: list[worker_pb2.JobKind] = []
+        # The settings of the latest LeaseBatch, including its `known_kinds`. Empty without exchanges.
+        self.settings: list[worker_pb2.JobKind] = []
         # Whether the node has hung or lacked a quorum, and has not renewed the session since. The owner sets it. It
         # outlasts the connection, because a node without a quorum may still accept a Hello.
         self.is_suspect = False
@@ -301,8 +301,8 @@ class NodeStream:
         if message.HasField("lease_batch"):
             batch = message.lease_batch
             if self.uses_exchanges:
-                # A kind that is not copied would keep its whole message in memory, with all payloads.
-                self.kinds[batch.known_kinds :] = map(copy.deepcopy, batch.kinds)
+                # A JobKind that is not copied would keep its whole message in memory, with all payloads.
+                self.settings[batch.known_kinds :] = map(copy.deepcopy, batch.kinds)
             if batch.wants_receipt:
                 self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=batch.token)))
         self._owner.received(self, message)
@@ -337,7 +337,7 @@ class NodeStream:
         self._logged_cause = ""
         self.node = response.welcome.node
         self.uses_exchanges = response.welcome.uses_exchanges
-        self.credit, self.pace, self.kinds = StreamCredit(), Pace(), []
+        self.credit, self.pace, self.settings = StreamCredit(), Pace(), []
         self.note_response()
         self._owner.welcomed(self, response.welcome, hello_s)
 

@@ -7,7 +7,7 @@ down would spend its run timeout waiting, and fail.
 import asyncio
 from collections.abc import Callable, Iterable
 
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.runners import RunnerPool
 
 # An execution may wait for this share of its run timeout, within the two bounds. The lower bound gives it the time to
@@ -55,12 +55,16 @@ class WaitWatch:
             self.start()
 
 
-def _is_overdue(block: LeasedBlock, indexes: Iterable[int], waited_s: float) -> bool:
-    """Whether any of these executions has waited too long. Normally the block's age alone decides."""
+def _is_overdue(block: HeldLeaseBlock, indexes: Iterable[int], waited_s: float) -> bool:
+    """Whether any of these executions has waited too long. Normally the lease block's age alone decides."""
     if waited_s <= longest_wait_s(block.shortest_run_timeout_ms):
         return False
-    kinds = {block.kind_indexes[index] if block.kind_indexes else 0 for index in indexes if index not in block.dropped}
-    return any(waited_s > longest_wait_s(block.kinds[kind].run_timeout_ms) for kind in kinds)
+    settings = {
+        block.settings_indexes[index] if block.settings_indexes else 0
+        for index in indexes
+        if index not in block.dropped
+    }
+    return any(waited_s > longest_wait_s(block.settings[one].run_timeout_ms) for one in settings)
 
 
 def longest_wait_s(run_timeout_ms: int) -> float:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from raftsched.client.context import Context, StopReason
 from raftsched.client.worker.handlers import Mode
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.logs import logger
 from raftsched.client.worker.pool_listener import PoolListener, Running
 
@@ -40,7 +40,7 @@ class Runner:
         # The running execution, its block and its index there. `current` is None between two handlers, and `block` is
         # unset before the first.
         self.current: Context | None = None
-        self.block: LeasedBlock
+        self.block: HeldLeaseBlock
         self.index = 0
         self.mode = Mode.ASYNC
         # The execution that was running at the watchdog's last check, when the watchdog first saw it, and whether it
@@ -112,7 +112,7 @@ class HandlerWatchdog:
             if long and not runner.reported and len(started) < _MAX_STARTED_PER_CHECK:
                 runner.reported = True
                 started.append(Running(runner.block, runner.index, context.started_ms))
-            timeout_ms = runner.block.kind(runner.index).run_timeout_ms
+            timeout_ms = runner.block.settings_of(runner.index).run_timeout_ms
             if timeout_ms and now_s >= runner.block.received_s + timeout_ms / 1000:
                 self._time_out(runner, context, timeout_ms)
         if started:
@@ -122,7 +122,7 @@ class HandlerWatchdog:
         self._stuck = len(stuck)
 
     def _report_stuck(self, stuck: Sequence[Runner], now_s: float) -> None:
-        names = ", ".join(sorted({runner.block.kind(runner.index).handler for runner in stuck}))
+        names = ", ".join(sorted({runner.block.settings_of(runner.index).handler for runner in stuck}))
         if len(stuck) > self._stuck:
             logger.error(
                 "%d of %d handler slots are held by stuck handlers that ignore being stopped: %s",

@@ -20,7 +20,7 @@ export async function change(endpoint, request) {
     unconfirmed = { content, key: crypto.getRandomValues(new BigUint64Array(2)).join("-") };
   // If a proxy has authenticated the user, a Raftsched-Caller header would put "dashboard" before the user's name in
   // the audit trail.
-  const isPerson = currentUser()?.caller?.proof === "PROXY"; // released name
+  const isPerson = currentUser()?.caller?.proof === "PROXY";
   const headers = { "Idempotency-Key": unconfirmed.key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
   const response = await call(endpoint, request, { headers });
   unconfirmed = { content: "", key: "" };

@@ -19,7 +19,7 @@ export function members() {
   const cluster = status().data;
   const everyMs = route().path === "nodes" || cluster?.health !== "SERVING" ? 0 : MEMBER_POLL_MS;
   // If a proxy authenticates the user, requests that bypass the proxy would have no credentials.
-  const isBehindProxy = currentUser()?.caller?.proof === "PROXY"; // released name
+  const isBehindProxy = currentUser()?.caller?.proof === "PROXY";
   return (cluster?.nodes ?? []).map((node) => {
     // The browser cannot reach an HTTP port that another machine has bound to its loopback address.
     const isOutOfReach = isBehindProxy || (LOOPBACK.test(node.http_url) && !LOOPBACK.test(node.address));

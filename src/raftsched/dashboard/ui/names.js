@@ -52,8 +52,8 @@ export const inNamespace = (namespace, text) => (namespace === "default" ? text 
  */
 export function callerName(caller) {
   if (!caller?.name) return "Anonymous";
-  if (caller.proof === "STATED") return `${caller.name} (stated)`; // released name
-  const proven = caller.proof === "TOKEN" ? `token ${caller.name}` : caller.name; // released name
+  if (caller.proof === "STATED") return `${caller.name} (stated)`;
+  const proven = caller.proof === "TOKEN" ? `token ${caller.name}` : caller.name;
   return caller.stated_name ? `${caller.stated_name} (stated, with ${proven})` : proven;
 }
 

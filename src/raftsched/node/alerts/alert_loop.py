@@ -22,14 +22,14 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
 
-# The engine steps at least once a second, so this interval adds no wake-ups to an idle node.
+# The engine is polled at least once a second, so this interval adds no wake-ups to an idle node.
 CHECK_EVERY_S = 0.9
 BUSY_PAUSE_S = 0.05
 _SUMMARIES_PER_REPORT = 100
 
 
 class AlertLoop:
-    """The engine steps this loop on every node. `refusal` returns the error that refuses new work, or None."""
+    """The engine polls this loop on every node. `refusal` returns the error that refuses new work, or None."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class AlertLoop:
         self._clock = clock
         self._view = view
         self._refusal = refusal
-        self._step_at_s = self._alarms_at_s = 0.0
+        self._poll_at_s = self._alarms_at_s = 0.0
         self._is_busy = self._is_reporting = False
         self._alarms = AlarmWatch(machine, self._settings, self._certificates, self._credential_problems)
         self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
@@ -58,19 +58,19 @@ class AlertLoop:
         self._alarms_term = 0
         self._jobs_basis: tuple[object, ...] = ()
 
-    def step(self, now_s: float) -> float | None:
+    def poll(self, now_s: float) -> float | None:
         """Runs the watches if they are due.
 
-        Returns the seconds until the next step if they have work left, and otherwise None.
+        Returns the seconds until the next poll if they have work left, and otherwise None.
         """
         if self._is_reporting:
             return None
-        if now_s >= self._step_at_s:
+        if now_s >= self._poll_at_s:
             self._is_busy = False
             if self._machine.level >= levels.LEVEL_2:
                 self._run_watches(now_s)
-            self._step_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else CHECK_EVERY_S)
-        return self._step_at_s - now_s if self._is_busy else None
+            self._poll_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else CHECK_EVERY_S)
+        return self._poll_at_s - now_s if self._is_busy else None
 
     def _run_watches(self, now_s: float) -> None:
         machine, view = self._machine, self._view()
@@ -81,7 +81,7 @@ class AlertLoop:
         report = ReportAlerts(seen_index=machine.applied_index, seen_term=view.term)
         self._renew_watches(view.term)
         if leads and any(machine.alerts.rule_counts[kind] for kind in alerts.TIMED_KINDS):
-            self._is_busy = self._jobs.step(now_ms, report)
+            self._is_busy = self._jobs.poll(now_ms, report)
         if now_s >= self._alarms_at_s:
             self._alarms_at_s = now_s + CHECK_EVERY_S
             self._alarms.check(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)

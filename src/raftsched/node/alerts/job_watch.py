@@ -2,7 +2,7 @@
 
 A full scan checks every job that a rule covers once, and sets a timer for the earliest time at which the job can breach
 a rule. After that, a job is checked again when its timer expires, or when it appears in the change feed, the stored
-list of the jobs that each log entry has changed. Each step does a bounded amount of work. Beyond MAX_TIMERS timers or
+list of the jobs that each log entry has changed. Each poll does a bounded amount of work. Beyond MAX_TIMERS timers or
 MAX_CHANGED changed jobs, some are dropped, and another full scan is scheduled in their place.
 """
 
@@ -25,13 +25,13 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 
-# The work budget per step, for each of the three sources of jobs: timers, changes and the full scan. One unit is the
+# The work budget per poll, for each of the three sources of jobs: timers, changes and the full scan. One unit is the
 # check of a job that no rule covers, which takes about 2 µs. The next two constants are the units for each execution
 # that is read, and for each rule that is checked.
-STEP_WORK = 600
+WORK_PER_POLL = 600
 _EXECUTION_WORK = 4
 _SEARCH_WORK = 10
-_FEED_BYTES_PER_STEP = 16 << 10
+_FEED_BYTES_PER_POLL = 16 << 10
 MAX_CHANGED = 20_000
 MAX_TIMERS = 50_000
 
@@ -57,15 +57,16 @@ class JobWatch:
         # The keys of the jobs to check again, as an ordered set.
         self._changed: dict[bytes, None] = {}
         self._timers: dict[bytes, _Timer] = {}
-        # The timers as a heap of (time, job key). An item is stale unless `_timers` has the same time for that job.
+        # The timers as a heap of (time, packed job id). An item is stale unless `_timers` has the same time for that
+        # job.
         self._heap: list[tuple[int, bytes]] = []
         # The remaining jobs of the full scan in progress, and the time for the next full scan.
         self._scan: Iterator[bytes] | None = None
         self._next_scan_ms: float = 0
-        # A cache for one step: the timed rules that may apply to each profile (the settings that jobs share).
+        # A cache for one poll: the timed rules that may apply to each profile (the settings that jobs share).
         self._groups: dict[bytes, list[RuleGroup]] = {}
 
-    def step(self, now_ms: int, report: ReportAlerts) -> bool:
+    def poll(self, now_ms: int, report: ReportAlerts) -> bool:
         """Checks some jobs, and adds the alerts to raise and to resolve to `report`. Returns whether work is left."""
         self._groups.clear()
         is_busy = self._read_feed()
@@ -75,14 +76,14 @@ class JobWatch:
         is_busy |= self._check_some(self._changed_jobs(), now_ms, report)
         if self._scan is not None and not self._check_some(self._scan, now_ms, report):
             self._scan = None
-        # The report may be lost or rejected, so its jobs are checked again in the next step.
+        # The report may be lost or rejected, so its jobs are checked again in the next poll.
         for alert in [*report.raised, *(self._book.open[number] for number in report.resolved)]:
             self._changed[keys.pack_id(alert.job_id)] = None
         return is_busy or self._scan is not None or bool(self._changed)
 
     def _read_feed(self) -> bool:
         """Collects changed jobs from the change feed. Returns whether it stopped before the end of the feed."""
-        bytes_left = _FEED_BYTES_PER_STEP
+        bytes_left = _FEED_BYTES_PER_POLL
         try:
             for index, row in rows_after(self._machine.view(), self._position):
                 self._position = index
@@ -102,15 +103,15 @@ class JobWatch:
         return False
 
     def _changed_jobs(self) -> Iterator[bytes]:
-        for job_key in list(islice(self._changed, STEP_WORK)):
-            del self._changed[job_key]
-            yield job_key
+        for packed_job in list(islice(self._changed, WORK_PER_POLL)):
+            del self._changed[packed_job]
+            yield packed_job
 
     def _due_jobs(self, now_ms: int) -> Iterator[bytes]:
         while self._heap and self._heap[0][0] <= now_ms:
-            at_ms, job_key = heapq.heappop(self._heap)
-            is_current = job_key in self._timers and self._timers[job_key].at_ms == at_ms
-            yield job_key if is_current else keys.NO_JOB
+            at_ms, packed_job = heapq.heappop(self._heap)
+            is_current = packed_job in self._timers and self._timers[packed_job].at_ms == at_ms
+            yield packed_job if is_current else keys.NO_JOB
 
     def _watched_jobs(self) -> Iterator[bytes]:
         """Yields the keys of the jobs that a full scan checks.
@@ -129,40 +130,40 @@ class JobWatch:
             else:
                 watches_unnamed |= message.kind in alerts.TIMED_KINDS and not message.job_id
                 yield keys.pack_id(message.job_id)
-        job_keys = [keys.NO_JOB]
-        while watches_unnamed and (job_keys := self._jobs_after(job_keys[-1])):
-            yield from job_keys
+        packed_jobs = [keys.NO_JOB]
+        while watches_unnamed and (packed_jobs := self._jobs_after(packed_jobs[-1])):
+            yield from packed_jobs
 
-    def _jobs_after(self, job_key: bytes) -> list[bytes]:
-        return [key for key, _ in islice(job_table.scan_beyond(self._machine.view(), job_key), STEP_WORK)]
+    def _jobs_after(self, packed_job: bytes) -> list[bytes]:
+        return [key for key, _ in islice(job_table.scan_beyond(self._machine.view(), packed_job), WORK_PER_POLL)]
 
-    def _check_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
-        """Checks jobs from `job_keys`. Returns whether the work budget ran out first."""
+    def _check_some(self, packed_jobs: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
+        """Checks jobs from `packed_jobs`. Returns whether the work budget ran out first."""
         view, work = self._machine.view(), 0
-        for job_key in job_keys:
-            job_row = job_table.get(view, job_key)
-            if job_row and (rules := self._rules_of(job_key, job_row)):
-                search = OverdueSearch(view, self._machine.catalog, job_key, job_row)
-                self._check_job(job_key, rules, search, now_ms, report)
+        for packed_job in packed_jobs:
+            job_row = job_table.get(view, packed_job)
+            if job_row and (rules := self._rules_of(packed_job, job_row)):
+                search = OverdueSearch(view, self._machine.catalog, packed_job, job_row)
+                self._check_job(packed_job, rules, search, now_ms, report)
                 work += _SEARCH_WORK * len(rules) + _EXECUTION_WORK * search.examined
             else:
-                self._timers.pop(job_key, None)
+                self._timers.pop(packed_job, None)
                 work += 1
-            if work >= STEP_WORK:
+            if work >= WORK_PER_POLL:
                 return True
         return False
 
-    def _rules_of(self, job_key: bytes, job_row: bytes) -> list[Rule]:
+    def _rules_of(self, packed_job: bytes, job_row: bytes) -> list[Rule]:
         profile = job_row[rows.JOB_PROFILE]
         if profile not in self._groups:
             self._groups[profile] = self._book.groups(alerts.TIMED_KINDS, self._machine.catalog.profile(profile).source)
-        return rules_of_job(self._groups[profile], int.from_bytes(job_key), job_row) if self._groups[profile] else []
+        return rules_of_job(self._groups[profile], int.from_bytes(packed_job), job_row) if self._groups[profile] else []
 
     def _check_job(
-        self, job_key: bytes, rules: list[Rule], search: OverdueSearch, now_ms: int, report: ReportAlerts
+        self, packed_job: bytes, rules: list[Rule], search: OverdueSearch, now_ms: int, report: ReportAlerts
     ) -> None:
         """Reports the job's new and ended breaches, and sets a timer for the earliest time at which that can change."""
-        job, timer = keys.unpack_id(job_key), self._timers.pop(job_key, None)
+        job, timer = keys.unpack_id(packed_job), self._timers.pop(packed_job, None)
         known = timer.known if timer else {}
         next_checks_ms = []
         for rule in rules:
@@ -192,16 +193,16 @@ class JobWatch:
         if not next_checks_ms:
             return
         if timer is not None and now_ms < timer.at_ms <= min(next_checks_ms):
-            self._timers[job_key] = timer
+            self._timers[packed_job] = timer
         else:
-            self._set_timer(job_key, _Timer(min(next_checks_ms), known))
+            self._set_timer(packed_job, _Timer(min(next_checks_ms), known))
 
-    def _set_timer(self, job_key: bytes, timer: _Timer) -> None:
+    def _set_timer(self, packed_job: bytes, timer: _Timer) -> None:
         if len(self._timers) >= MAX_TIMERS:
             self._next_scan_ms = min(self._next_scan_ms, timer.at_ms)
             return
-        self._timers[job_key] = timer
-        heapq.heappush(self._heap, (timer.at_ms, job_key))
+        self._timers[packed_job] = timer
+        heapq.heappush(self._heap, (timer.at_ms, packed_job))
         if len(self._heap) > len(self._timers) + MAX_TIMERS:
             self._heap = [(kept.at_ms, key) for key, kept in self._timers.items()]
             heapq.heapify(self._heap)

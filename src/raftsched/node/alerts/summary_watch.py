@@ -77,15 +77,15 @@ class SummaryWatch:
         """
         machine, view = self._machine, self._machine.view()
         dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
-        job_key = keys.pack_id(dead_letter.job)
-        job_row = job_table.get(view, job_key)
+        packed_job = keys.pack_id(dead_letter.job)
+        job_row = job_table.get(view, packed_job)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or dead_letter.job in rule.open:
             return False
         groups = machine.alerts.groups([rule.message.kind], machine.catalog.profile(job_row[rows.JOB_PROFILE]).source)
         if dead_letter.failures < rule.message.failures or rule not in rules_of_job(groups, dead_letter.job, job_row):
             return False
         newest = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
-        recent = job_history.newest_first(view, job_key, newest, _RUNS_FOR_SUCCESS)
+        recent = job_history.newest_first(view, packed_job, newest, _RUNS_FOR_SUCCESS)
         return not any(later > number and job_history.is_fresh_success(execution) for later, execution in recent)
 
 

@@ -59,7 +59,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
 
 
 def _stored_results(blocks: Sequence[command_pb2.CompletedBlock], reported: Sequence[list[bytes]]) -> list[bytes]:
-    """Returns the stored result of each reported execution, or nothing if no block has results."""
+    """Returns the stored result of each reported execution, or nothing if no lease block has results."""
     found: list[bytes] = []
     for block, results in zip(blocks, reported, strict=True) if any(reported) else ():
         count = len(block.executions) // keys.ID_BYTES
@@ -113,7 +113,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
 
 
 def checked_results(context: ApplyContext, command: command_pb2.Ack) -> list[list[bytes]]:
-    """Validates the whole command, and returns the results of each of its blocks. Raises InvalidField."""
+    """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported = [block.results[:] for block in command.blocks]
     has_encodings = context.level >= levels.LEVEL_4
     for number, block in enumerate(command.blocks):

@@ -1,7 +1,7 @@
 """Applies CreateBackfill and CancelBackfill. A backfill runs a recurring job for past ticks, one tick at a time.
 
 The state machine never evaluates a schedule, so CreateBackfill carries the ticks as a list. They are run later by Tick,
-the leader's timer command (backfill_steps.py). A backfill omits the ticks for which the job already has an execution,
+the leader's timer command (backfill_slices.py). A backfill omits the ticks for which the job already has an execution,
 so a tick runs once however many backfills include it. A job has at most one running backfill.
 """
 
@@ -41,11 +41,11 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     """Starts a backfill. Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or EtagMismatch."""
     ticks_ms = _check(command)
     profile = _decode_profile(command.profile)
-    job_key, job_row = job_lookup.find(context, command.job)
+    packed_job, job_row = job_lookup.find(context, command.job)
     before = find_repeated(context.writer, command, profile.priority)
     if before:
         return BackfillChanged(before)
-    _check_job(context, command, job_key, job_row, profile, ticks_ms[-1])
+    _check_job(context, command, packed_job, job_row, profile, ticks_ms[-1])
     number = _next_number(context)
     backfill = BackfillRow(
         job=command.job,
@@ -64,9 +64,9 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
         searched_ms=context.now_ms,
     )
     _write_ticks(context, number, ticks_ms)
-    context.writer.put(context.tables.backfills, of_job(job_key, number), b"")
+    context.writer.put(context.tables.backfills, of_job(packed_job, number), b"")
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number), b"")
-    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, job_key, keys.MAX_ID)}
+    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, packed_job, keys.MAX_ID)}
     backfill = replace(backfill, passed_over=exclude_ticks(context, number, waiting))
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
@@ -144,7 +144,7 @@ def _decode_profile(serialized: bytes) -> command_pb2.Profile:
 def _check_job(
     context: ApplyContext,
     command: command_pb2.CreateBackfill,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     profile: command_pb2.Profile,
     last_ms: int,
@@ -152,12 +152,12 @@ def _check_job(
     """Checks that the job can be backfilled up to `last_ms`. `profile` must equal the job's, except for priority."""
     if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         raise JobStateForbids("only a recurring job that is not cancelled can be backfilled", job=str(command.job))
-    retired.refuse_new_work(context, job_key)
+    retired.refuse_new_work(context, packed_job)
     if job_row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or job_row[
         rows.JOB_SCHEDULE
     ] != keys.pack_small_id(command.job_schedule):
         raise EtagMismatch(job=str(command.job))
-    running = _running_backfill(context, job_key)
+    running = _running_backfill(context, packed_job)
     if running:
         raise JobStateForbids(
             f"backfill {running} of the job is still running; only one can run at a time", job=str(command.job)
@@ -177,12 +177,12 @@ def _check_job(
     context.catalog.check_capacity([command.profile])
 
 
-def _running_backfill(context: ApplyContext, job_key: bytes) -> int:
+def _running_backfill(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the id of the job's running backfill, or 0. Only its newest backfill can be running."""
     cursor = context.writer.cursor(context.tables.backfills)
-    found = cursor.set_range(of_job(job_key, keys.MAX_ID))
+    found = cursor.set_range(of_job(packed_job, keys.MAX_ID))
     if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(
-        of_job(job_key)[: -keys.ID_BYTES]
+        of_job(packed_job)[: -keys.ID_BYTES]
     ):
         return 0
     number = id_of(cursor.key())

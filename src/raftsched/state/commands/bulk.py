@@ -1,7 +1,7 @@
-"""Applies CreateBulkAction, CancelBulkAction and BulkStep.
+"""Applies CreateBulkAction, CancelBulkAction and BulkSlice.
 
 A bulk action applies one operation, such as pause or replay, to every item (job or execution) that matches a filter.
-The leader searches for the items (dispatch/bulk_loop.py) and proposes them in BulkStep commands, so replicas never
+The leader searches for the items (dispatch/bulk_loop.py) and proposes them in BulkSlice commands, so replicas never
 evaluate a filter. Each item is changed by the same function as in the single-item command.
 
 An action covers the ids up to its `newest_id`, the newest job or execution that it may change. It visits them in a
@@ -41,9 +41,9 @@ from raftsched.v1 import bulk_pb2, execution_pb2
 MAX_RUNNING = 100
 MAX_KEPT = 1_000
 REFUSALS_KEPT = 20
-# One BulkStep ends after this many items or written rows, which takes about 5 to 10 ms.
-STEP_ITEMS = 100
-STEP_ROWS = 600
+# One BulkSlice ends after this many items or written rows, which takes about 5 to 10 ms.
+SLICE_ITEMS = 100
+SLICE_ROWS = 600
 # The end of the year 9999, beyond which a Timestamp is not valid.
 _LAST_SECOND = 253_402_300_800
 
@@ -91,21 +91,21 @@ def apply_cancel_bulk_action(context: ApplyContext, command: command_pb2.CancelB
     return Done()
 
 
-def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Done:
-    """Applies the action to the command's items. Ignores a stale or duplicate step. Raises BulkActionNotFound."""
+def apply_bulk_slice(context: ApplyContext, command: command_pb2.BulkSlice) -> Done:
+    """Applies the action to the command's items. Ignores a stale or duplicate slice. Raises BulkActionNotFound."""
     stored = bulk_actions.get_action(context.writer, command.action)
     status = stored.status
     if status.state != bulk_pb2.BULK_STATE_RUNNING or command.passed_before != stored.passed:
         return Done()
     action = bulk_actions.with_progress(stored)
-    budget = Budget(context.writer, STEP_ROWS)
+    budget = Budget(context.writer, SLICE_ROWS)
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
-        return _step_over_due_jobs(context, command, stored, action, budget)
+        return _slice_of_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
     ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.LEVEL_3, stored.suppressed_workflow
     namespaces: set[str] = set()
     for count, item in enumerate(command.items):
-        if budget.is_spent or count == STEP_ITEMS:
+        if budget.is_spent or count == SLICE_ITEMS:
             break
         if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
             stored.passed = rank
@@ -126,17 +126,17 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
         namespaces = audit.namespaces_of(context, changed)
     audit.link_jobs(context, stored.record, changed, namespaces)
-    return _end_step(context, stored, action)
+    return _end_slice(context, stored, action)
 
 
-def _step_over_due_jobs(
+def _slice_of_due_jobs(
     context: ApplyContext,
-    command: command_pb2.BulkStep,
+    command: command_pb2.BulkSlice,
     stored: command_pb2.StoredBulkAction,
     action: bulk_pb2.BulkAction,
     budget: Budget,
 ) -> Done:
-    """Applies a BulkStep of a bulk cancel of executions that has passed all execution ids, and now covers due jobs.
+    """Applies a BulkSlice of a bulk cancel of executions that has passed all execution ids, and now covers due jobs.
 
     These jobs were due at the action's preview (its dry run), but had not fired, and so had no execution to cancel. The
     items are job ids, and their ranks follow those of the executions. Each job is fired if it is still waiting. Then
@@ -144,7 +144,7 @@ def _step_over_due_jobs(
     """
     due_ms, changed = action.due_jobs.due_time.ToMilliseconds(), []
     for count, job in enumerate(command.items):
-        if budget.is_spent or count == STEP_ITEMS:
+        if budget.is_spent or count == SLICE_ITEMS:
             break
         if stored.passed < (rank := due_job_rank(action, job)) <= scan_length(action):
             stored.passed = rank
@@ -155,10 +155,10 @@ def _step_over_due_jobs(
     stored.status.changed += len(changed)
     jobs = list(dict.fromkeys(changed))
     audit.link_jobs(context, stored.record, jobs, audit.namespaces_of(context, jobs))
-    return _end_step(context, stored, action)
+    return _end_slice(context, stored, action)
 
 
-def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution: int) -> list[int]:
+def _fire_overdue(context: ApplyContext, packed_job: bytes, due_ms: int, *, after_execution: int) -> list[int]:
     """Fires the job's occurrences that are due by `due_ms`, and returns the ids of their executions, newest first.
 
     A bulk cancel of executions also covers occurrences that are due but have not fired. It fires them here, and then
@@ -168,17 +168,17 @@ def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_e
     then may have been fired by a Fire command since, so the result also includes their executions.
     """
     fired_before = context.state.executions
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         return []
     for _ in range(_OVERDUE_AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING:
             break
-        if keys.due_ms_of(due_entry.key_of(context, job_key, job_row)) > min(due_ms, context.now_ms):
+        if keys.due_ms_of(due_entry.key_of(context, packed_job, job_row)) > min(due_ms, context.now_ms):
             break
-        due_entry.remove(context, job_key, job_row)
-        fire_singly.fire_job(context, job_key)
-        (job_row,) = job_table.get_all(context.writer, [job_key])
+        due_entry.remove(context, packed_job, job_row)
+        fire_singly.fire_job(context, packed_job)
+        (job_row,) = job_table.get_all(context.writer, [packed_job])
     found, execution = [], rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
     for _ in range(2 * _OVERDUE_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution)) if execution > after_execution else None
@@ -186,14 +186,14 @@ def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_e
             break
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
         tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
-        was_due = profile.due_ms(keys.unpack_id(job_key), tick_ms) <= due_ms
+        was_due = profile.due_ms(keys.unpack_id(packed_job), tick_ms) <= due_ms
         if execution > fired_before or (was_due and rows.cause_of(execution_row) in _OF_SCHEDULE):
             found.append(execution)
         execution = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
     return found
 
 
-def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, action: bulk_pb2.BulkAction) -> Done:
+def _end_slice(context: ApplyContext, stored: command_pb2.StoredBulkAction, action: bulk_pb2.BulkAction) -> Done:
     if stored.passed >= scan_length(action):
         _end(context, stored, bulk_pb2.BULK_STATE_DONE)
     else:

@@ -26,12 +26,12 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     for block in command.dropped:
         check_column(block.executions, "dropped")
         dropped.update((execution_key, block.token) for execution_key in id_columns.split_ids(block.executions))
-    job_key = keys.pack_id(command.job)
-    job_row = job_table.get(context.writer, job_key)
+    packed_job = keys.pack_id(command.job)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         raise JobNotFound(job=str(command.job))
-    named = {job_key: job_row} | (
-        retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
+    named = {packed_job: job_row} | (
+        retirement.retiring_predecessors(context, packed_job, job_row) if command.by_name else {}
     )
     jobs = [one for one in (cancellation.find_cancellable(context, *item) for item in named.items()) if one is not None]
     if not (jobs or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or cancelling.keeps_children(context, command.job)):

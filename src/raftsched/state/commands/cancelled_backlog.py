@@ -1,4 +1,4 @@
-"""Finishes the cancellation of a job with a long history, in bounded steps of Tick, the leader's timer command.
+"""Finishes the cancellation of a job with a long history, in bounded slices of Tick, the leader's timer command.
 
 The command that cancels a job searches only its newest executions, so older ones may remain unfinished.
 
@@ -20,8 +20,8 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 
-# The most executions that one step reads.
-STEP = 500
+# The most executions that one slice reads.
+SLICE_ROWS = 500
 # How often the second pass checks a leased execution.
 RECHECK_MS = 5_000
 # The placeholder job id of one special timer, which scans `meta` for the jobs that were cancelled before level 4. That
@@ -35,7 +35,7 @@ def begin_level(context: ApplyContext) -> None:
         cancellation.set_timer(context, _EARLIER_JOBS, meta_keys.META_CANCELLING)
 
 
-def step(context: ApplyContext, timer_key: bytes) -> None:
+def advance(context: ApplyContext, timer_key: bytes) -> None:
     """Continues the work of a CANCELLATION timer."""
     job = keys.unpack_deadline(timer_key)[2]
     (position,) = context.writer.get_all(context.tables.deadlines, [timer_key])
@@ -51,7 +51,7 @@ def step(context: ApplyContext, timer_key: bytes) -> None:
 def _cancel_some(context: ApplyContext, job: int, execution_key: bytes, newest_leased: bytes) -> None:
     """Continues a pass at `execution_key`. `newest_leased` is where the second pass will start; empty in that pass."""
     waiting, delay_ms = [], 0
-    for _ in range(STEP):
+    for _ in range(SLICE_ROWS):
         # Retention removes an execution only if all older ones have finished, so a missing one ends the pass.
         if execution_key == keys.NO_EXECUTION or (execution_row := context.executions.get(execution_key)) is None:
             execution_key, newest_leased = newest_leased or keys.NO_EXECUTION, b""
@@ -76,9 +76,9 @@ def _cancel_some(context: ApplyContext, job: int, execution_key: bytes, newest_l
 
 def _find_earlier_jobs(context: ApplyContext, first: bytes) -> None:
     cursor = context.writer.cursor(context.tables.meta)
-    following = islice(cursor.iternext(values=False), STEP + 1) if cursor.set_range(first) else ()
+    following = islice(cursor.iternext(values=False), SLICE_ROWS + 1) if cursor.set_range(first) else ()
     flags = [key for key in following if key.startswith(meta_keys.META_CANCELLING)]
-    if len(flags) > STEP:
+    if len(flags) > SLICE_ROWS:
         cancellation.set_timer(context, _EARLIER_JOBS, flags.pop())
     for key in flags:
         cancellation.set_timer(context, keys.unpack_id(key.removeprefix(meta_keys.META_CANCELLING)))

@@ -116,11 +116,11 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
     if command.nodes:
         workflows.write(context, command.nodes, job_ids[0])
     if names:
-        job_keys = id_columns.split_ids(id_columns.pack_ids(job_ids))
-        context.names.put_many([*names], [job_keys[number] for number in names.values()])
+        packed_jobs = id_columns.split_ids(id_columns.pack_ids(job_ids))
+        context.names.put_many([*names], [packed_jobs[number] for number in names.values()])
         if any(with_prefix(context.writer, context.tables.declared, declared_keys.RETIRING)):
             for name, number in names.items():
-                overlap_links.link_by_name(context, *name, job_keys[number])
+                overlap_links.link_by_name(context, *name, packed_jobs[number])
     if decision:
         end_jobs(context, decision)
     return created

@@ -50,8 +50,8 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
         if command.keep_progress and context.level >= levels.LEVEL_4:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
-    for job_key in outdated:
-        cancel_now(context, [job_key], worker_pb2.CANCEL_REASON_REPLACED)
+    for packed_job in outdated:
+        cancel_now(context, [packed_job], worker_pb2.CANCEL_REASON_REPLACED)
     return Replayed([replays[execution_key] for execution_key in asked])
 
 
@@ -125,13 +125,13 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
     taken: dict[bytes, bytes] = {}
     outdated = []
     for execution_key in dict.fromkeys(asked):
-        job_key = found[execution_key][rows.EXECUTION_JOB]
-        digest = key_rows.of_job(context.writer, job_key).digest
+        packed_job = found[execution_key][rows.EXECUTION_JOB]
+        digest = key_rows.of_job(context.writer, packed_job).digest
         if not digest or any(found[execution_key][rows.EXECUTION_REPLAYED_AS]):
             continue
         if waiting := taken.get(digest) or places.waiting_job(context, digest):
             # The jobs of a key first run in order of id, so an older job that waits is a replay.
-            if waiting > job_key:
+            if waiting > packed_job:
                 raise IllegalTransition(
                     f"job {keys.unpack_id(waiting)} has the same job key and is next to run; "
                     "cancel it, or discard this dead letter",
@@ -139,7 +139,7 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
                     execution=str(keys.unpack_id(execution_key)),
                 )
             outdated.append(waiting)
-        taken[digest] = job_key
+        taken[digest] = packed_job
     return outdated
 
 
@@ -152,24 +152,24 @@ def _start_replay(
 ) -> int:
     """Starts the replay of one dead letter, and returns the new execution's id. Updates the job's row in `job_rows`."""
     writer, tables = context.writer, context.tables
-    job_key = execution_row[rows.EXECUTION_JOB]
+    packed_job = execution_row[rows.EXECUTION_JOB]
     has_own = _keeps_payload(context, execution_row)
-    present = current_handler.profile_for(context, job_rows[job_key], execution_row, takes_payload=not has_own)
+    present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     started = overlap.start(
         context,
-        job_key,
-        job_rows[job_key],
+        packed_job,
+        job_rows[packed_job],
         old.scheduled_for_ms,
         cause,
         profile=keys.pack_small_id(present.id),
         payload=writer.get(tables.execution_payloads, execution_key) if has_own else None,
         ignore_overlap=True,
     )
-    new_key, job_rows[job_key] = started.execution_key, started.job_row
+    new_key, job_rows[packed_job] = started.execution_key, started.job_row
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
-    places.on_replayed(context, job_key)
+    places.on_replayed(context, packed_job)
     replaying.on_replayed(context, old, keys.unpack_id(execution_key), keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 

@@ -1,7 +1,7 @@
 """Applies Tick, the timer command that the leader proposes whenever `next_deadline_ms` has been reached.
 
 Tick expires worker sessions, run timeouts (limits on an attempt's duration) and start deadlines (limits on how late a
-run may start). It also advances background work by one bounded step: deleting a job's history, cancelling its backlog,
+run may start). It also advances background work by one bounded slice: deleting a job's history, cancelling its backlog,
 backfills, repairs after a clock rewind, assigning new cron ticks to jobs, and data migrations after the level has
 risen. The command is unrelated to the ticks of a schedule.
 """
@@ -13,7 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.commands import cancelled_backlog, delete, restamp, schedules, sessions
-from raftsched.state.commands.rewind.steps import continue_rewind
+from raftsched.state.commands.rewind.slices import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
 from raftsched.state.rules.executions import (
@@ -24,7 +24,7 @@ from raftsched.state.rules.executions import (
     namespace_lanes,
     readiness,
 )
-from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
@@ -45,10 +45,10 @@ RECHECK_MS = 500
 # Workers enforce run timeouts themselves, and the cluster does so only if no report has come this long afterwards. The
 # delay covers an outcome from just before the timeout that the worker and its node are still batching.
 REPORT_GRACE_MS = 500
-_BACKGROUND_STEPS: dict[int, Callable[[ApplyContext, bytes], None]] = {
+_BACKGROUND_WORK: dict[int, Callable[[ApplyContext, bytes], None]] = {
     keys.DELETION: delete.remove_more,
-    keys.BACKFILL: backfill_steps.step,
-    keys.CANCELLATION: cancelled_backlog.step,
+    keys.BACKFILL: backfill_slices.advance,
+    keys.CANCELLATION: cancelled_backlog.advance,
 }
 
 
@@ -65,11 +65,11 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
         times.append(max(timeout_ms + _report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
-    for kind in (keys.START_DEADLINE, *_BACKGROUND_STEPS):
+    for kind in (keys.START_DEADLINE, *_BACKGROUND_WORK):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
             times.append(start_ms)
-    if (compaction_ms := compaction.next_step_ms(context)) is not None:
+    if (compaction_ms := compaction.next_slice_ms(context)) is not None:
         times.append(compaction_ms)
     if (
         context.rewind.phase
@@ -95,7 +95,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     success while the cluster had no leader.
     """
     limit = min(command.limit, MAX_DEADLINES)
-    compaction.step_if_due(context)
+    compaction.advance_if_due(context)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
         grace_ms = command.grace_ms if context.level >= levels.LEVEL_5 else 0
@@ -112,7 +112,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
         if budget.is_spent:
             break
         start_deadline.on_deadline(context, key)
-    for kind, advance in _BACKGROUND_STEPS.items():
+    for kind, advance in _BACKGROUND_WORK.items():
         budget = Budget(context.writer, BACKGROUND_ROWS)
         for key in _expired(context, kind, limit):
             advance(context, key)
@@ -161,7 +161,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
     if context.level >= levels.LEVEL_4:
         ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
         batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
-        # Few rows are written for a whole block, but each execution counts against the command's budget.
+        # Few rows are written for a whole lease block, but each execution counts against the command's budget.
         context.writer.written_rows += len(over)
     else:
         for execution_key, execution_row in over:
@@ -172,7 +172,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
 
 
 def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
-    """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the block already has that time."""
+    """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the lease block has that time."""
     again_ms, table = context.now_ms + RECHECK_MS - _report_grace_ms(context), context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1

@@ -1,6 +1,6 @@
 """Applies DeleteJob, which removes a job and frees its name at once.
 
-The job's history may be long, so Tick, the leader's timer command, removes it later in bounded steps. Until then, the
+The job's history may be long, so Tick, the leader's timer command, removes it later in bounded slices. Until then, the
 job has a DELETION row in the `deadlines` table, with the id of its newest execution that has yet to be removed.
 """
 
@@ -25,10 +25,10 @@ from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.v1 import worker_pb2
 
-# The most executions, and the most ranges of skipped ticks, that one step removes for one job.
-STEP = 500
+# The most executions, and the most ranges of skipped ticks, that one slice removes for one job.
+SLICE_ROWS = 500
 # The most executions that DeleteJob itself removes. It is small because one entry may delete thousands of jobs.
-FIRST_STEP = 10
+FIRST_SLICE_ROWS = 10
 _STATUS = rows.EXECUTION_STATUS
 _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
@@ -38,15 +38,15 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
 
     Raises JobNotFound, or JobStateForbids if an execution is leased or running, or if a family still needs the job.
     """
-    job_key = keys.pack_id(command.job)
-    job_row = job_table.get(context.writer, job_key)
+    packed_job = keys.pack_id(command.job)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
     cancelling.check_deletable(context, command.job)
-    in_flight, _ = unfinished.in_flight(context, job_key, job_row)
-    named = retirement.retiring_predecessors(context, job_key, job_row) if command.by_name else {}
+    in_flight, _ = unfinished.in_flight(context, packed_job, job_row)
+    named = retirement.retiring_predecessors(context, packed_job, job_row) if command.by_name else {}
     predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     for execution_key, execution_row in (
         *in_flight,
@@ -58,29 +58,29 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
                 job=str(command.job),
                 execution=str(keys.unpack_id(execution_key)),
             )
-    if find_cancellable(context, job_key, job_row) is not None:
+    if find_cancellable(context, packed_job, job_row) is not None:
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
-        job_row = job_table.get_all(context.writer, [job_key])[0]
+        job_row = job_table.get_all(context.writer, [packed_job])[0]
     for one in predecessor_jobs:
         cancel_unstarted(context, one)
-    remove_job(context, job_key, job_row)
+    remove_job(context, packed_job, job_row)
     return JobChanged(command.job)
 
 
-def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def remove_job(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Removes a job that is cancelled or finished, and starts the removal of its history."""
-    declarations.forget_job(context, job_key, job_row)
-    removal.remove_closed_job(context, job_key, job_row)
-    deletion_key = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
+    declarations.forget_job(context, packed_job, job_row)
+    removal.remove_closed_job(context, packed_job, job_row)
+    deletion_key = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(packed_job))
     context.writer.put(context.tables.deadlines, deletion_key, job_row[rows.JOB_LAST_EXECUTION])
-    if not _remove_some(context, deletion_key, FIRST_STEP):
+    if not _remove_some(context, deletion_key, FIRST_SLICE_ROWS):
         # Older executions may still be ready. They must not start, because the job's payload is gone.
-        cancel_when_leased(context, job_key)
+        cancel_when_leased(context, packed_job)
 
 
 def remove_more(context: ApplyContext, deletion_key: bytes) -> None:
     """Removes the next part of a deleted job's history, given the key of its DELETION row."""
-    _remove_some(context, deletion_key, STEP)
+    _remove_some(context, deletion_key, SLICE_ROWS)
 
 
 def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool:
@@ -88,7 +88,7 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
 
     After the last execution it removes the job's skipped ranges and backfills, and finally the DELETION row.
     """
-    job_key = keys.pack_id(keys.unpack_deadline(deletion_key)[2])
+    packed_job = keys.pack_id(keys.unpack_deadline(deletion_key)[2])
     newest = context.writer.get_all(context.tables.deadlines, [deletion_key])[0]
     gone: dict[bytes, bytes] = {}
     execution_key = newest
@@ -97,8 +97,8 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
             break
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
-            before = beyond_gap(context.writer, job_key, execution_key)
-            context.writer.delete(context.tables.extras, keys.extra_gap(job_key, execution_key))
+            before = beyond_gap(context.writer, packed_job, execution_key)
+            context.writer.delete(context.tables.extras, keys.extra_gap(packed_job, execution_key))
         else:
             gone[execution_key] = _detach_execution(context, execution_key, execution_row)
             before = execution_row[rows.EXECUTION_PREVIOUS]
@@ -109,10 +109,10 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
         # A command's work is limited by its count of written rows. Consecutive executions share one stored row, but
         # were read one by one, so each is counted.
         context.writer.written_rows += len(gone)
-    is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
-    if is_last and backfills.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
+    is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, packed_job) < SLICE_ROWS
+    if is_last and backfills.forget_some(context, packed_job, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
         context.writer.delete(context.tables.deadlines, deletion_key)
-        removal.forget_cancelling(context, job_key)
+        removal.forget_cancelling(context, packed_job)
         return True
     if execution_key != newest:
         context.writer.put(context.tables.deadlines, deletion_key, execution_key)
@@ -135,13 +135,13 @@ def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row
     return execution_row
 
 
-def _remove_skipped(context: ApplyContext, job_key: bytes) -> int:
-    """Removes up to STEP of the job's ranges of skipped ticks, and returns their number."""
+def _remove_skipped(context: ApplyContext, packed_job: bytes) -> int:
+    """Removes up to SLICE_ROWS of the job's ranges of skipped ticks, and returns their number."""
     cursor = context.writer.cursor(context.tables.skipped)
     found: list[bytes] = []
-    if cursor.set_range(job_key):
+    if cursor.set_range(packed_job):
         for key in cursor.iternext(values=False):
-            if not key.startswith(job_key) or len(found) == STEP:
+            if not key.startswith(packed_job) or len(found) == SLICE_ROWS:
                 break
             found.append(key)
     if found:

@@ -142,7 +142,7 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     pause_new(context, change, created)
     ended = replacing.replace(context, change.declaration, created)
     processed_ms = replacing.align_ended_schedules(context, ended)
-    takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
+    takers = {keys.unpack_id(packed_job) for one in ended for packed_job in one.takers}
     begin_after(context, change, created, processed_ms, but=takers)
     return created
 
@@ -181,10 +181,10 @@ def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: 
     """
     for job, new in zip(created, change.create.jobs, strict=True):
         if new.schedule and change.create.schedules[new.schedule - 1].has_ended:
-            job_key, job_row = job_lookup.find(context, job)
+            packed_job, job_row = job_lookup.find(context, job)
             is_interval = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms
             if is_interval or job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS:
-                schedule_end.complete_now(context, job_key, job_row)
+                schedule_end.complete_now(context, packed_job, job_row)
 
 
 def _state(context: ApplyContext, job: int) -> int:
@@ -198,7 +198,7 @@ def apply_suppress_jobs(context: ApplyContext, command: command_pb2.SuppressJobs
     """
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"has more than {HOLD_MAX_JOBS} jobs", field="jobs")
-    for job_key, _ in job_table.get_many(context.writer, [keys.pack_id(job) for job in command.jobs]):
-        if not retirement_flags.flag_of(context.writer, job_key):
-            retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
+    for packed_job, _ in job_table.get_many(context.writer, [keys.pack_id(job) for job in command.jobs]):
+        if not retirement_flags.flag_of(context.writer, packed_job):
+            retired.set_flag(context, packed_job, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
     return Done()

@@ -38,29 +38,29 @@ class _Report:
     """The failures of a command as columns. All lists but `blocks` have an item for each reported execution."""
 
     def __init__(self, command: command_pb2.Fail) -> None:
-        self.blocks: list[reports.ReportedBlock] = list(command.blocks)
+        self.blocks: list[reports.ReportedLeaseBlock] = list(command.blocks)
         self.started_ms: list[int] = []
         self.ended_ms: list[int] = []
         self.errors: list[bytes] = []
-        self.kinds: list[failures.Failure] = []
+        self.details: list[failures.Failure] = []
         self.snoozes: list[bool] = []
         for block in command.blocks:
             self.started_ms += id_columns.unpack_ids(block.started_ms)
             self.ended_ms += id_columns.unpack_ids(block.ended_ms)
             count = len(block.executions) // keys.ID_BYTES
             self.errors += similar_texts.Texts(block.errors).all(count)
-            self.kinds += [_kind_of(block)] * count
+            self.details += [_detail_of(block)] * count
             self.snoozes += [False] * count
         for one in command.failures:
             self.blocks.append(command_pb2.LeasedBlock(token=one.token, executions=keys.pack_id(one.execution)))
             self.started_ms.append(one.started_ms)
             self.ended_ms.append(one.ended_ms)
             self.errors.append(one.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode())
-            self.kinds.append(_kind_of(one))
+            self.details.append(_detail_of(one))
             self.snoozes.append(one.snooze)
 
 
-def _kind_of(reported: command_pb2.FailedExecution | command_pb2.FailedBlock) -> failures.Failure:
+def _detail_of(reported: command_pb2.FailedExecution | command_pb2.FailedBlock) -> failures.Failure:
     return failures.Failure(0, 0, "", reported.permanent, tuple(reported.error_classes), reported.retry_after_ms)
 
 
@@ -69,8 +69,8 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
     check_fail(command, command.blocks)
     report = _Report(command)
     leased, positions, stale = reports.match(context, report.blocks, FAIL, _have_failed_already)
-    if any(HANDLER_MISSING_CLASS in kind.classes for kind in report.kinds):
-        is_kept = ~_release_missing_handlers(context, leased, [report.kinds[at] for at in positions.tolist()])
+    if any(HANDLER_MISSING_CLASS in detail.classes for detail in report.details):
+        is_kept = ~_release_missing_handlers(context, leased, [report.details[at] for at in positions.tolist()])
         leased, positions = leased.where(is_kept), positions[is_kept]
     if leased:
         _end_attempts(context, leased, report, positions)
@@ -89,23 +89,27 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
     )
     is_snooze = np.array(report.snoozes)[positions]
     for at in is_snooze.nonzero()[0].tolist():
-        kind, error = report.kinds[positions[at]], report.errors[positions[at]].decode()
-        snooze = replace(kind, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
+        detail, error = report.details[positions[at]], report.errors[positions[at]].decode()
+        snooze = replace(detail, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
         waiting.snooze(context, leased.ids.item(at), leased.row(at), snooze)
     if failed := positions[~is_snooze].tolist():
         ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(~is_snooze)
         batch_failures.fail(
-            context, ended, id_columns.picked(report.errors, failed), id_columns.picked(report.kinds, failed)
+            context, ended, id_columns.picked(report.errors, failed), id_columns.picked(report.details, failed)
         )
 
 
-def _release_missing_handlers(context: ApplyContext, leased: ExecutionBatch, kinds: Sequence[failures.Failure]) -> Mask:
+def _release_missing_handlers(
+    context: ApplyContext, leased: ExecutionBatch, details: Sequence[failures.Failure]
+) -> Mask:
     """Releases the executions that a worker failed only because it lacks their handler, and returns which they are.
 
     Workers of release 0.1.0 do not declare their handlers, so they can be leased work that they cannot run. Releasing
     the execution lets another worker take it without using up an attempt.
     """
-    is_refused = np.array([HANDLER_MISSING_CLASS in kind.classes for kind in kinds], np.bool_) & is_in(leased, RELEASE)
+    is_refused = np.array([HANDLER_MISSING_CLASS in detail.classes for detail in details], np.bool_) & is_in(
+        leased, RELEASE
+    )
     for session in arrays.distinct(leased["session"][is_refused]).tolist():
         is_own = is_refused & (leased["session"] == session)
         found = context.catalog.columns(leased["profile"][is_own]).counts
@@ -116,7 +120,7 @@ def _release_missing_handlers(context: ApplyContext, leased: ExecutionBatch, kin
 
 
 def check_fail(command: command_pb2.Fail, blocks: Sequence[command_pb2.FailedBlock]) -> None:
-    """Checks the command's single failures, and these of its blocks. Raises InvalidField."""
+    """Checks the command's single failures, and these of its failure blocks. Raises InvalidField."""
     check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
     for position, block in enumerate(blocks):
         _check_block(block, f"blocks[{position}]")

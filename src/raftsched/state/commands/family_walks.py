@@ -1,8 +1,8 @@
 """Runs the walks that cancel, replay or remove families (store/executions/family_walks.py), after each log entry.
 
-A *walk* applies one such action to a family, in bounded steps. Walks take turns, so a small tree never waits for the
+A *walk* applies one such action to a family, in bounded slices. Walks take turns, so a small tree never waits for the
 end of a large one. While any remain, the leader proposes the command Tick, so that an idle cluster has log entries to
-run them after. Each step function returns the position at which its walk continues, or None when the walk is done.
+run them after. Each slice function returns the position at which its walk continues, or None when the walk is done.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ def advance(context: ApplyContext) -> None:
     budget = Budget(context.writer, ROWS)
     while not budget.is_spent and (taken := family_walks.take(context.writer, context.index)):
         walk, position = taken
-        if (following := _STEPS[walk.action](context, walk, position, budget)) is not None:
+        if (following := _ADVANCE[walk.action](context, walk, position, budget)) is not None:
             family_walks.begin(context.writer, context.index + 1, walk, following)
 
 
@@ -119,7 +119,7 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budg
     return None
 
 
-_STEPS: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | None]] = {
+_ADVANCE: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | None]] = {
     Action.CANCEL: _cancel,
     Action.CANCEL_JOB: _cancel_job,
     Action.REPLAY: _replay,

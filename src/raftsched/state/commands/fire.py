@@ -103,10 +103,10 @@ def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) ->
 def _track(context: ApplyContext, batch: ExecutionBatch) -> None:
     """Lists new executions as unfinished, and sets their start deadlines, as far as their settings require it."""
     profiles, times_ms = context.catalog.by_id(batch["profile"].tolist()), batch["scheduled_for_ms"].tolist()
-    each = zip(profiles, batch.job_keys(), batch.execution_keys(), times_ms, strict=True)
-    for profile, job_key, execution_key, scheduled_for_ms in each:
+    each = zip(profiles, batch.packed_jobs(), batch.execution_keys(), times_ms, strict=True)
+    for profile, packed_job, execution_key, scheduled_for_ms in each:
         if profile.tracks_unfinished:
-            unfinished.add(context, job_key, execution_key)
+            unfinished.add(context, packed_job, execution_key)
         start_deadline.watch(context, profile, execution_key, scheduled_for_ms, fire_singly.OF_SCHEDULE)
 
 

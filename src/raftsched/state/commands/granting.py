@@ -1,4 +1,4 @@
-"""Grants executions that a lease has taken: stores their blocks, and collects what the workers need to run them."""
+"""Grants executions that a lease has taken: stores their lease blocks, and collects what their workers need."""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,7 +9,7 @@ from raftsched.state.results import Leased
 from raftsched.state.rules import traces
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import lease_blocks
-from raftsched.state.rules.executions.lease_blocks import NewBlock
+from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
@@ -17,9 +17,9 @@ from raftsched.store.executions.note_rows import ProgressRow
 
 
 def grant(
-    context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewBlock], progress: Mapping[int, ProgressRow]
+    context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
 ) -> list[Leased]:
-    """Returns a result for each block, but only on the proposer, which alone sends them to the workers.
+    """Returns a result for each lease block, but only on the proposer, which alone sends them to the workers.
 
     `taken` has the records from before the lease, block after block.
     """
@@ -30,7 +30,7 @@ def grant(
     columns = taken.ids, taken["job"], taken["scheduled_for_ms"], taken["profile"]
     ids, jobs, scheduled_for_ms, profiles = (tuple(column.tolist()) for column in columns)
     attempts = (taken["failures"] + 1).tolist()
-    kinds, tenants = context.catalog.kinds(taken["profile"])
+    settings, tenants = context.catalog.worker_settings(taken["profile"])
     payloads = _payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
@@ -47,7 +47,7 @@ def grant(
             profiles=profiles[part],
             payloads=payloads[part] if any(payloads[part]) else (),
             upstreams=[(one, outcomes[one]) for one in ids[part] if one in outcomes] if outcomes else (),
-            kinds=kinds[part],
+            settings=settings[part],
             tenants=tenants[part],
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
@@ -60,7 +60,7 @@ def grant(
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     writer, tables = context.writer, context.tables
     with context.prefetcher.batch("payloads", taken["job"]):
-        payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.job_keys())]
+        payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.packed_jobs())]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
         (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])
     return payloads

@@ -62,10 +62,10 @@ def _write_uncontested(
         for asked_ms, (_, _, policy) in zip(jobs.due_ms, sends, strict=True)
     ]
     first = write_jobs(context, replace(jobs, due_ms=due_ms), intern_profiles(context, jobs, command), [])
-    job_keys = id_columns.pack_id_range(first, len(sends))
+    packed_jobs = id_columns.pack_id_range(first, len(sends))
     extras = [key_rows.pack(digest, 1, now_ms, text) for digest, text, _ in sends]
-    writer.put_many(tables.extras, [keys.extra(job_key, keys.EXTRA_KEY) for job_key in job_keys], extras)
-    job_of = {digest: job_key for (digest, _, _), job_key in zip(sends, job_keys, strict=True)}
+    writer.put_many(tables.extras, [keys.extra(packed_job, keys.EXTRA_KEY) for packed_job in packed_jobs], extras)
+    job_of = {digest: packed_job for (digest, _, _), packed_job in zip(sends, packed_jobs, strict=True)}
     writer.put_many(tables.job_keys, digests := sorted(job_of), [*map(job_of.__getitem__, digests)])
     return JobsCreated([*range(first, first + len(sends))], existed=False)
 
@@ -82,26 +82,28 @@ def _values(jobs: JobColumns, occupants: Sequence[Occupant]) -> JobColumns:
     return replace(jobs.some([one.send for one in occupants]), due_ms=[one.due_ms for one in occupants])
 
 
-def _skip(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+def _skip(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:
     """Ends jobs that are past their start deadlines, as their timers or their firing would."""
-    for job_key, job_row in job_table.get_many(context.writer, job_keys):
+    for packed_job, job_row in job_table.get_many(context.writer, packed_jobs):
         time_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
+            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(packed_job)))
         if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
-            due_entry.remove(context, job_key, job_row)
-            spawn(context, job_key, rows.changed_job(job_row, state=rows.JOB_FIRED), time_ms, fire_singly.OF_SCHEDULE)
-        start_deadline.record(context, job_key, job_row, time_ms, fire_singly.OF_SCHEDULE)
-    executions = places.executions_of(context, job_keys)
+            due_entry.remove(context, packed_job, job_row)
+            spawn(
+                context, packed_job, rows.changed_job(job_row, state=rows.JOB_FIRED), time_ms, fire_singly.OF_SCHEDULE
+            )
+        start_deadline.record(context, packed_job, job_row, time_ms, fire_singly.OF_SCHEDULE)
+    executions = places.executions_of(context, packed_jobs)
     for execution in executions:
         leave_waiting(context, *execution)
     end_all_as_revoked(context, executions, are_skipped=True)
 
 
-def cancel_now(context: ApplyContext, job_keys: Sequence[bytes], reason: int) -> None:
-    revoke_all(context, places.executions_of(context, job_keys), reason)
-    for job_key, job_row in job_table.get_many(context.writer, job_keys):
-        set_cancelled(context, job_key, job_row)
+def cancel_now(context: ApplyContext, packed_jobs: Sequence[bytes], reason: int) -> None:
+    revoke_all(context, places.executions_of(context, packed_jobs), reason)
+    for packed_job, job_row in job_table.get_many(context.writer, packed_jobs):
+        set_cancelled(context, packed_job, job_row)
 
 
 def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJobsByKey) -> JobsCancelled:

@@ -1,4 +1,4 @@
-"""Applies LeaseMany, which grants ready executions to many sessions, each as one block under its own fencing token.
+"""Applies LeaseMany, which grants ready executions to many sessions, each as a lease block with its own token.
 
 Lease is the same for a single session.
 
@@ -25,7 +25,7 @@ from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import failures, notes
-from raftsched.state.rules.executions.lease_blocks import NewBlock
+from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
@@ -65,7 +65,7 @@ class Measured(NamedTuple):
 
 
 def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> LeasedMany:
-    """Leases a block for each share whose session is open, as far as executions are ready.
+    """Leases a lease block for each share whose session is open, as far as executions are ready.
 
     The result is empty on every node but the proposer, which alone sends the blocks to the workers.
     """
@@ -84,8 +84,8 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
 class _Leasing:
     """One LeaseMany while it is applied. A share is named by its position in the command.
 
-    Invariant: each share in `served` has got exactly one block, with the next of `_tokens`. `leases` has those blocks
-    on the proposer, and stays empty on the other nodes.
+    Invariant: each share in `served` has got exactly one lease block, with the next of `_tokens`. `leases` has those
+    blocks on the proposer, and stays empty on the other nodes.
     """
 
     def __init__(self, context: ApplyContext, command: command_pb2.LeaseMany) -> None:
@@ -167,7 +167,7 @@ class _Leasing:
         context = self._context
         served, sizes = arrays.value_counts(owners)
         blocks = [
-            NewBlock(self._shares[at].session, next(self._tokens), slice(stop - size, stop))
+            NewLeaseBlock(self._shares[at].session, next(self._tokens), slice(stop - size, stop))
             for at, size, stop in zip(served.tolist(), sizes.tolist(), sizes.cumsum().tolist(), strict=True)
         ]
         block_of = served.searchsorted(owners)

@@ -33,18 +33,18 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Pauses a job like `pause_job`. For a workflow step, also pauses that step in the workflow's predecessors."""
     changed = pausing.pause_job(context, command)
-    for job_key, job_row in _predecessor_steps(context, command.job):
+    for packed_job, job_row in _predecessor_steps(context, command.job):
         if pausing.is_pausable(context, job_row):
-            pausing.set_paused(context, job_key, job_row, command.note)
+            pausing.set_paused(context, packed_job, job_row, command.note)
     return changed
 
 
 def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
     """Resumes a job like `resume_job`. For a workflow step, also resumes that step in the workflow's predecessors."""
     changed = resume_job(context, command)
-    for job_key, job_row in _predecessor_steps(context, command.job):
+    for packed_job, job_row in _predecessor_steps(context, command.job):
         if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
-            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
+            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(packed_job)))
     return changed
 
 
@@ -52,8 +52,8 @@ def _predecessor_steps(context: ApplyContext, job: int) -> list[tuple[bytes, byt
     return job_table.get_many(context.writer, [*map(keys.pack_id, predecessors.of_step(context.writer, job))])
 
 
-def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
-    for earlier, _ in pausing.paused_predecessors(context, job_key):
+def _release_replaced(context: ApplyContext, packed_job: bytes) -> None:
+    for earlier, _ in pausing.paused_predecessors(context, packed_job):
         overlap.resume_completed(context, earlier)
 
 
@@ -63,47 +63,47 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     Does nothing for a job that is not paused and can still run. Raises JobNotFound, or JobStateForbids if the job will
     not run again, for example because it is cancelled or has been replaced.
     """
-    job_key, job_row = job_lookup.find(context, command.job)
+    packed_job, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
-        if completed_pause.is_paused(context, job_key):
-            _release_replaced(context, job_key)
-            overlap.resume_completed(context, job_key)
+        if completed_pause.is_paused(context, packed_job):
+            _release_replaced(context, packed_job)
+            overlap.resume_completed(context, packed_job)
         elif _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot be resumed", job=str(command.job))
         return JobChanged(command.job)
-    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not workflows.workflow_of(context, job_key):
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not workflows.workflow_of(context, packed_job):
         # A replaced or pruned job cannot be resumed. The exception is a dependent step of a workflow, which may have to
         # finish runs that are in progress.
-        retired.refuse_new_work(context, job_key)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
-    _release_replaced(context, job_key)
+        retired.refuse_new_work(context, packed_job)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, packed_job, job_row)
+    _release_replaced(context, packed_job)
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
-        _resume_dependent(context, job_key, job_row)
+        _resume_dependent(context, packed_job, job_row)
         return JobChanged(command.job)
-    _record_resumption(context, job_key, job_row)
-    outages.pin_now(context, job_key, job_row)
+    _record_resumption(context, packed_job, job_row)
+    outages.pin_now(context, packed_job, job_row)
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None:
-        job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
+        job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
         schedules.request_stamping(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
-        job_table.put(context.writer, job_key, job_row)
-        due_entry.put(context, job_key, job_row)
-    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
+        job_table.put(context.writer, packed_job, job_row)
+        due_entry.put(context, packed_job, job_row)
+    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_FAILURES_IN_A_ROW))
     # Occurrences in the overlap queue could not start during the pause, so the first may be able to start now.
-    overlap.start_next_queued(context, job_key)
+    overlap.start_next_queued(context, packed_job)
     return JobChanged(command.job)
 
 
-def _resume_dependent(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _resume_dependent(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Resumes a dependent job. If its dependency rule is already met, it starts in this entry or soon after."""
-    job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
+    job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
-        context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
-    overlap.start_next_queued(context, job_key)
-    context.graph.add(Work(WorkKind.EVALUATE, keys.unpack_id(job_key)))
-    operation_queue.wake_retirement(context, job_key)
+        context.writer.delete(context.tables.extras, keys.extra(packed_job, kind))
+    overlap.start_next_queued(context, packed_job)
+    context.graph.add(Work(WorkKind.EVALUATE, keys.unpack_id(packed_job)))
+    operation_queue.wake_retirement(context, packed_job)
 
 
 def _is_over(context: ApplyContext, job_row: bytes) -> bool:
@@ -128,12 +128,12 @@ def pause_on_failures(context: ApplyContext, ended: EndedExecutions, status: Exe
             _count_failure(context, execution_row[rows.EXECUTION_JOB], status)
 
 
-def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState) -> None:
-    counted = keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW)
+def _count_failure(context: ApplyContext, packed_job: bytes, status: ExecutionState) -> None:
+    counted = keys.extra(packed_job, keys.EXTRA_FAILURES_IN_A_ROW)
     if status == ExecutionState.SUCCEEDED:
         context.writer.delete(context.tables.extras, counted)
         return
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         # The job was deleted while this execution, far back in its history, was still running.
         return
@@ -144,22 +144,22 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if not pausing.is_pausable(context, job_row) and not pausing.has_queued_occurrences(context, job_key, job_row):
+    if not pausing.is_pausable(context, job_row) and not pausing.has_queued_occurrences(context, packed_job, job_row):
         return
-    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, job_key, job_row):
-        pausing.set_paused(context, job_key, job_row, f"{failures} executions in a row became dead letters")
+    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, packed_job, job_row):
+        pausing.set_paused(context, packed_job, job_row, f"{failures} executions in a row became dead letters")
 
 
-def _record_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _record_resumption(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Stores the pause's start and end if the job's next tick has passed, and otherwise deletes the pause's record.
 
     The catch-up policy needs these times to recognise the ticks that were missed because of the pause.
     """
-    extra = keys.extra(job_key, keys.EXTRA_PAUSE)
-    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
+    extra = keys.extra(packed_job, keys.EXTRA_PAUSE)
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(packed_job))
     if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:
         context.writer.delete(context.tables.extras, extra)
-        catch_up.caught_up(context, job_key, job_row)
+        catch_up.caught_up(context, packed_job, job_row)
         return
     paused_ms = rows.PAUSE.unpack_from(context.writer.get_all(context.tables.extras, [extra])[0])[0]
     context.writer.put(context.tables.extras, extra, rows.PAUSE.pack(paused_ms, context.now_ms))

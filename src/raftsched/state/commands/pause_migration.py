@@ -34,15 +34,15 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
 
     If workflows remain, the item returns to the back of the work queue, with the id of the last workflow read.
     """
-    writer, workflow, steps = context.writer, work.resume_after, 0
+    writer, workflow, units = context.writer, work.resume_after, 0
     context.graph.done(work_key)
-    while steps < limit:
+    while units < limit:
         cursor = writer.cursor(context.tables.workflows)
         if not (cursor.prev() if cursor.set_range(keys.pack_id(workflow)) else cursor.last()):
-            return steps
+            return units
         workflow = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         size = workflow_size(writer, workflow) or 0
-        steps += 1 + size
+        units += 1 + size
         # Two cases are skipped. A replaced or pruned workflow only looks paused, because retirement pauses its steps
         # without upstreams. And an action that is still being applied to the workflow's steps, such as a resume, takes
         # precedence.
@@ -52,7 +52,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
         is_paused = is_idle and workflows.has_only_paused_steps(context, workflow)
         if is_paused and context.level >= levels.LEVEL_4:
             actions = _latest_actions(context, workflow)
-            steps += len(actions)
+            units += len(actions)
             # Without a record, as after its retention, the steps stay as they were at level 2.
             is_paused = "workflow.pause" in actions
         if is_paused:
@@ -61,7 +61,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
                 command_pb2.WorkflowOperation(action=command_pb2.WORKFLOW_ACTION_PAUSE, first=workflow, count=size),
             )
     context.graph.add(Work(WorkKind.EARLIER_PAUSES, 0, resume_after=workflow))
-    return steps
+    return units
 
 
 def _latest_actions(context: ApplyContext, workflow: int) -> list[str]:

@@ -1,6 +1,6 @@
 """Applies RecordTimings, which adds the wait and run times that one node has measured to the queues' history.
 
-The history is a time series with buckets of fixed length, called steps. The command exists from cluster level 3 on.
+The history is a time series with buckets of fixed length. The command exists from cluster level 3 on.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -19,10 +19,10 @@ def apply_record_timings(context: ApplyContext, command: command_pb2.RecordTimin
         raise InvalidField(f"holds more than {MAX_QUEUES} names", field="queues")
     if list(map(len, command.figures)) != [history_rows.FIGURES_BYTES] * len(command.queues):
         raise InvalidField(f"must have one value of {history_rows.FIGURES_BYTES} bytes for each queue", field="figures")
-    batch_key = history_rows.batch_key(command.step_ms, command.batch)
+    batch_key = history_rows.batch_key(command.bucket_ms, command.batch)
     is_copy = context.writer.get(context.tables.queue_history, batch_key) is not None
-    if not is_copy and command.step_ms in history_rows.kept_steps(context.now_ms):
+    if not is_copy and command.bucket_ms in history_rows.kept_buckets(context.now_ms):
         queue_history.put_new(context, batch_key, b"")
         for queue, figures in zip(command.queues, command.figures, strict=True):
-            queue_history.add(context, command.step_ms, queue, history_rows.Figures.unpack(figures))
+            queue_history.add(context, command.bucket_ms, queue, history_rows.Figures.unpack(figures))
     return Done()

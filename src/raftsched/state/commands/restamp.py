@@ -105,7 +105,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
         writer.put(tables.meta, meta_keys.META_RESTAMPING, following or keys.LAST_ID)
     timetables: dict[bytes, Timetable] = {}
     moves = _Moves()
-    for job_key, job_row in found:
+    for packed_job, job_row in found:
         schedule = job_row[rows.JOB_SCHEDULE]
         after_ms = changed.get(schedule)
         if after_ms is None or job_row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
@@ -113,19 +113,19 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
         if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > after_ms:
             if schedule not in timetables:
                 timetables[schedule] = context.ticks.timetable(context.catalog.schedule(schedule))
-            _restamp(context, timetables[schedule], job_key, job_row, after_ms, moves)
+            _restamp(context, timetables[schedule], packed_job, job_row, after_ms, moves)
     due_entry.remove_many(context, moves.waited)
     context.due.put_jobs(moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
 def _note_needed_ticks(context: ApplyContext, jobs: Iterable[tuple[bytes, bytes]]) -> None:
-    for job_key, job_row in jobs:
+    for packed_job, job_row in jobs:
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
             settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
             schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
             outages.note_settings(context, schedule, settings)
-            outages.pin_past(context, schedule, job_key, job_row)
-            outages.note_downstreams(context, job_row[rows.JOB_SCHEDULE], job_key)
+            outages.pin_past(context, schedule, packed_job, job_row)
+            outages.note_downstreams(context, job_row[rows.JOB_SCHEDULE], packed_job)
 
 
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
@@ -151,7 +151,7 @@ def _forget_changes(context: ApplyContext, limit: int) -> bool:
 
 
 def _restamp(
-    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int, moves: _Moves
+    context: ApplyContext, timetable: Timetable, packed_job: bytes, job_row: bytes, after_ms: int, moves: _Moves
 ) -> None:
     """Moves the job to the first tick after `after_ms` that it has neither run nor skipped."""
     waits_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
@@ -160,38 +160,38 @@ def _restamp(
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if (
         is_paused
-        and context.writer.get(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key) is not None
+        and context.writer.get(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + packed_job) is not None
     ):
         # The job is awaiting ticks, so its `scheduled_for` is a tick that it has already run or skipped. schedules.py
         # assigns its next tick.
         return
     # `last_processed_ms` may return the time of a skipped trigger (a manual run), which can be later than the tick that
     # the job waits for. The cap keeps the job from jumping over ticks that have not run.
-    processed_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
+    processed_ms = max(after_ms, min(last_processed_ms(context, packed_job, job_row), waits_for_ms - 1))
     next_ms = timetable.after(processed_ms)
     if next_ms == waits_for_ms:
         return
     if not is_paused:
-        moves.waited.append((job_key, job_row))
+        moves.waited.append((packed_job, job_row))
     if next_ms is not None:
         job_row = rows.changed_job(job_row, scheduled_for_ms=next_ms)
-        job_table.put(context.writer, job_key, job_row)
+        job_table.put(context.writer, packed_job, job_row)
         if is_paused:
-            _renumber(context, timetable, job_key, next_ms)
+            _renumber(context, timetable, packed_job, next_ms)
         else:
-            job = keys.unpack_id(job_key)
+            job = keys.unpack_id(packed_job)
             moves.jobs.append(job)
             moves.due_ms.append(context.catalog.profile(job_row[rows.JOB_PROFILE]).due_ms(job, next_ms))
         return
     job_row = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=processed_ms
     )
-    job_table.put(context.writer, job_key, job_row)
-    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    job_table.put(context.writer, packed_job, job_row)
+    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + packed_job, b"")
 
 
-def _renumber(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
+def _renumber(context: ApplyContext, timetable: Timetable, packed_job: bytes, tick_ms: int) -> None:
     """Updates the sequence number of a paused job's next tick, from which the ticks missed in the pause are counted."""
-    extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
+    extra, number = keys.extra(packed_job, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))

@@ -1,4 +1,4 @@
-"""Applies Reclaim, which enforces retention by removing expired rows in bounded steps. From level 4 on.
+"""Applies Reclaim, which enforces retention by removing expired rows in bounded slices. From level 4 on.
 
 Retention is a maximum age, a maximum number of executions for each job, or both. The cluster has a default, which a job
 may override. Reclaim reads only what is due, from three sources. Each has its own budget, so none can starve another:
@@ -50,7 +50,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     # ticks that have run.
     if not context.rewind.phase:
         before = _count_ever_removed(context)
-        removed += _Step(context, defaults, limit).run()
+        removed += _Slice(context, defaults, limit).run()
         _request_sweep(context, before)
     # Removed jobs leave work in the dependency queue, which may add checks for their downstreams.
     has_more = is_due(context, command, context.now_ms) or (removed > 0 and not context.graph.is_empty)
@@ -154,7 +154,7 @@ def _at_default_age(context: ApplyContext, age_ms: int, now_ms: int) -> Iterator
         yield execution_key, execution_row
 
 
-class _Step:
+class _Slice:
     """One command's work on the checks and the cursor. It collects the executions, and examines them as one batch."""
 
     def __init__(self, context: ApplyContext, defaults: Defaults, limit: int) -> None:

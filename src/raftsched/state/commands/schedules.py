@@ -114,7 +114,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
     found = job_table.get_all(writer, [key[keys.AWAITING_TICKS_JOB] for key in awaiting_keys])
-    job_keys, job_values, gone = [], [], []
+    packed_jobs, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
     for tick, jobs in grouped(
         [job_row[rows.JOB_SCHEDULED_FOR] for job_row in found], list(zip(awaiting_keys, found, strict=True))
@@ -141,11 +141,11 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             job_values.append(
                 state + job_row[rows.JOB_LAST_EXECUTION] + following + job_row[rows.JOB_AFTER_SCHEDULED_FOR]
             )
-            job_keys.append(key[keys.AWAITING_TICKS_JOB])
+            packed_jobs.append(key[keys.AWAITING_TICKS_JOB])
             gone.append(key)
     if gone:
         writer.delete_many(tables.awaiting_ticks, gone)
-        job_table.put_heads(writer, job_keys, job_values)
+        job_table.put_heads(writer, packed_jobs, job_values)
         context.due.put_jobs(due_jobs, due_ms, rows.DUE_TICK)
 
 

@@ -44,7 +44,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
 
 
 def _begin_level_2(context: ApplyContext) -> None:
-    """Starts the migrations of level 2. Each continues in bounded steps of later commands."""
+    """Starts the migrations of level 2. Each continues in bounded slices of later commands."""
     context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
     stored_counts.begin_level(context)

@@ -2,7 +2,7 @@
 
 Profiles (shared job settings), schedules and names are interned: stored once and referred to by id. Reference counting
 would cost a write at every firing. Instead, a sweep scans all rows that can refer to an interned row, marks the ids
-that it finds, and then removes the unmarked rows. Other commands run between its steps, which is safe because:
+that it finds, and then removes the unmarked rows. Other commands run between its slices, which is safe because:
 
 * Interning marks the id that it returns (catalog.py), so a reference in a part that was already scanned is not missed.
 * A profile's id is copied only into tables that are scanned later, where the sweep still finds it: from jobs and
@@ -48,7 +48,7 @@ _Row = tuple[bytes, bytes]
 
 
 @dataclass(slots=True)
-class _Step:
+class _Slice:
     """The remaining budget and the progress of one Sweep command."""
 
     work_left: int
@@ -73,11 +73,11 @@ class _Step:
 
 @dataclass(frozen=True, slots=True)
 class _Phase:
-    """One phase of a sweep: `visit` gets the rows of `table` whose keys are in the half-open range `span`."""
+    """One phase of a sweep: `visit` gets the rows of `table` whose keys are in the half-open range `key_range`."""
 
     table: str
-    visit: Callable[[ApplyContext, list[_Row], _Step], None]
-    span: tuple[bytes, bytes] = _ANY_KEY
+    visit: Callable[[ApplyContext, list[_Row], _Slice], None]
+    key_range: tuple[bytes, bytes] = _ANY_KEY
     removes: bool = False
 
 
@@ -87,15 +87,15 @@ def apply_sweep(context: ApplyContext, command: command_pb2.Sweep) -> Reclaimed:
     That is the case if a reference to an interned row has been dropped since the previous sweep began.
     """
     marks = context.catalog.marks
-    step = _Step(min(command.limit, MAX_WORK))
+    work = _Slice(min(command.limit, MAX_WORK))
     if marks.position is None and marks.is_empty and not marks.is_swept:
         marks.set_swept()
         marks.move_to(_beginning(context, 0))
-    while marks.position is not None and step.work_left > 0:
-        marks.move_to(_advance(context, marks.position, step))
+    while marks.position is not None and work.work_left > 0:
+        marks.move_to(_advance(context, marks.position, work))
     if marks.position is None:
-        marks.clear_some(step.work_left)
-    return Reclaimed(step.removed, done=marks.position is None and marks.is_empty)
+        marks.clear_some(work.work_left)
+    return Reclaimed(work.removed, done=marks.position is None and marks.is_empty)
 
 
 def is_due(context: ApplyContext) -> bool:
@@ -115,13 +115,13 @@ def begin_level(context: ApplyContext) -> None:
         context.catalog.marks.set_swept()
 
 
-def _advance(context: ApplyContext, position: SweepRow, step: _Step) -> SweepRow | None:
+def _advance(context: ApplyContext, position: SweepRow, work: _Slice) -> SweepRow | None:
     phase = _PHASES[position.phase]
     if phase.removes or not _is_all_marked(context):
         found = _scan(context, getattr(context.tables, phase.table), position.first)
-        phase.visit(context, step.take(found, position.last, _REMOVAL if phase.removes else 1), step)
-        if step.following is not None:
-            return replace(position, first=step.following)
+        phase.visit(context, work.take(found, position.last, _REMOVAL if phase.removes else 1), work)
+        if work.following is not None:
+            return replace(position, first=work.following)
     return _beginning(context, position.phase + 1) if position.phase + 1 < len(_PHASES) else None
 
 
@@ -134,7 +134,7 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
     table = getattr(context.tables, phase.table)
     if table is context.tables.executions:
         return SweepRow(number, keys.NO_EXECUTION, keys.pack_id(context.state.executions))
-    first, end = phase.span
+    first, end = phase.key_range
     cursor = context.writer.cursor(table)
     has_rows = cursor.prev() if cursor.set_range(end) else cursor.last()
     return SweepRow(number, first, cursor.key() if has_rows else b"")
@@ -161,33 +161,33 @@ def _is_all_marked(context: ApplyContext) -> bool:
 # --- marking ---
 
 
-def _mark_jobs(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
+def _mark_jobs(context: ApplyContext, found: list[_Row], _work: _Slice) -> None:
     for kind, column in ((PROFILE, rows.JOB_PROFILE), (SCHEDULE, rows.JOB_SCHEDULE)):
         context.catalog.marks.keep(kind, map(keys.unpack_small_id, {job_row[column] for _, job_row in found}))
 
 
-def _mark_backfills(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
+def _mark_backfills(context: ApplyContext, found: list[_Row], _work: _Slice) -> None:
     context.catalog.marks.keep(PROFILE, [BackfillRow.unpack(value).profile for _, value in found])
 
 
-def _mark_overlap_queues(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
+def _mark_overlap_queues(context: ApplyContext, found: list[_Row], _work: _Slice) -> None:
     waiting = (rows.WAITING.unpack_from(value) for key, value in found if key[keys.ID_BYTES] == keys.EXTRA_WAITING)
     context.catalog.marks.keep(PROFILE, [profile for _, _, profile in waiting])
 
 
-def _mark_executions(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
+def _mark_executions(context: ApplyContext, found: list[_Row], _work: _Slice) -> None:
     profile_keys = {execution_row[rows.EXECUTION_PROFILE] for _, execution_row in found}
     context.catalog.marks.keep(PROFILE, map(keys.unpack_small_id, profile_keys))
 
 
-def _mark_leases(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
+def _mark_leases(context: ApplyContext, found: list[_Row], _work: _Slice) -> None:
     context.catalog.marks.keep(PROFILE, [one for _, value in found for one in rows.LeaseRow.unpack(value).profiles])
 
 
 # --- removing ---
 
 
-def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> None:
+def _remove_profiles(context: ApplyContext, found: list[_Row], work: _Slice) -> None:
     """Removes the unmarked profiles, and marks the names and settings that the remaining profiles use."""
     catalog = context.catalog
     names = []
@@ -196,34 +196,34 @@ def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> N
             names.append(profile_rows.references(context.writer, value))
         else:
             catalog.remove_profile(key, value)
-            step.removed += 1
+            work.removed += 1
     for column, kind in enumerate(profile_rows.REFERENCE_KINDS):
         catalog.marks.keep(kind, {numbers[column] for numbers in names})
 
 
-def _remove_schedules(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    """Removes the unmarked schedules with their ticks. A long list of ticks takes several steps.
+def _remove_schedules(context: ApplyContext, found: list[_Row], work: _Slice) -> None:
+    """Removes the unmarked schedules with their ticks. A long list of ticks takes several slices.
 
-    A new job may use the schedule between two steps, when some ticks are already gone. That is safe, because the
+    A new job may use the schedule between two slices, when some ticks are already gone. That is safe, because the
     command that creates the job supplies a fresh list of ticks.
     """
-    ticks_left = max(0, step.work_left) + _REMOVAL * len(found)
+    ticks_left = max(0, work.work_left) + _REMOVAL * len(found)
     for key, value in found:
         number = keys.unpack_small_id(key)
         if context.catalog.marks.has(SCHEDULE, number):
             continue
         removed = context.ticks.remove_some(number, ticks_left)
-        step.removed += removed
-        step.work_left -= removed
+        work.removed += removed
+        work.work_left -= removed
         ticks_left -= removed
         if not ticks_left:
-            step.following = key
+            work.following = key
             return
         context.catalog.remove_schedule(key, value)
-        step.removed += 1
+        work.removed += 1
 
 
-def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None:
+def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> None:
     removed_names, queues = [], []
     for key, value in found:
         kind, number = keys.unpack_interned_text(key)
@@ -235,7 +235,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
             context.writer.put(context.tables.meta, sweep_rows.META_AWAITS_BUCKET, b"")
             continue
         context.catalog.remove_name(kind, number, value)
-        step.removed += 1
+        work.removed += 1
         if kind in _FILTER_KINDS:
             removed_names.append(keys.interned(kind, value.decode()))
         if kind == keys.QUEUE:
@@ -249,7 +249,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
         context.writer.put(context.tables.meta, sweep_rows.META_RETIRED, sweep_rows.with_retired(before, removed_names))
 
 
-def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], step: _Step) -> None:
+def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], work: _Slice) -> None:
     """Removes the stored round-robin positions of queues and tenants that no longer exist."""
     for key, _ in found:
         prefix = key.removeprefix(meta_keys.meta_cursor(b""))
@@ -258,7 +258,7 @@ def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], step: 
             names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
         if len(context.writer.get_many(context.tables.interned, names)) < len(names):
             context.ready.earlier.remove_cursor(prefix)
-            step.removed += 1
+            work.removed += 1
 
 
 # The stored position refers to a phase by its index in this tuple, so the order must not change.

@@ -128,7 +128,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "announce_member": announce.apply_announce_member,
         "create_bulk_action": bulk.apply_create_bulk_action,
         "cancel_bulk_action": bulk.apply_cancel_bulk_action,
-        "bulk_step": bulk.apply_bulk_step,
+        "bulk_slice": bulk.apply_bulk_slice,
         "note_transfer": announce.apply_note_transfer,
         "change_workflow": workflows.apply_change_workflow,
         "trigger_workflow": workflows.apply_trigger_workflow,

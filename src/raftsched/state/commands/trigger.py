@@ -34,8 +34,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
-    job_key, job_row = job_lookup.find(context, command.job)
-    remembered = keys.trigger(job_key, command.key)
+    packed_job, job_row = job_lookup.find(context, command.job)
+    remembered = keys.trigger(packed_job, command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
     fingerprint = _fingerprint(context, command)
     if known is not None:
@@ -51,14 +51,14 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise JobStateForbids("a child job runs once, and cannot be triggered", job=str(command.job))
     if context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
         raise JobStateForbids("a job with a key cannot be triggered; send it again", job=str(command.job))
-    retired.refuse_new_work(context, job_key)
-    if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
+    retired.refuse_new_work(context, packed_job)
+    if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, packed_job, job_row):
         raise OverlapRefused(job=str(command.job))
     profile = _profile_of_payload(context, job_row, command)
-    scheduled_for_ms = free_time_ms(context, job_key, job_row, context.now_ms)
+    scheduled_for_ms = free_time_ms(context, packed_job, job_row, context.now_ms)
     started = overlap.start(
         context,
-        job_key,
+        packed_job,
         job_row,
         scheduled_for_ms,
         execution_pb2.EXECUTION_CAUSE_TRIGGER,
@@ -67,7 +67,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         ignore_overlap=command.ignore_overlap,
     )
     context.writer.put(
-        context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER), keys.pack_id(scheduled_for_ms)
+        context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_TRIGGER), keys.pack_id(scheduled_for_ms)
     )
     if started.execution_key is not None:
         traces.keep(context, trace_rows.OF_EXECUTION, [started.execution_key])
@@ -101,13 +101,13 @@ def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> byte
     return keys.digest_key((flags, command.payload, *stated))[: idempotency_keys.FINGERPRINT_BYTES]
 
 
-def free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes, from_ms: int) -> int:
+def free_time_ms(context: ApplyContext, packed_job: bytes, job_row: bytes, from_ms: int) -> int:
     """Returns the first time from `from_ms` on that is after the job's last trigger and cannot be one of its ticks.
 
     Handlers identify an occurrence by its scheduled time, so a trigger must not share that time with another
     occurrence.
     """
-    last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
+    last = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_TRIGGER))
     time_ms = from_ms if last is None else max(from_ms, keys.unpack_id(last) + 1)
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:

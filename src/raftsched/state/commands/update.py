@@ -44,7 +44,7 @@ _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.
 def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
     """Updates a job. Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken."""
     settings = command.settings
-    job_key, job_row = job_lookup.find(context, command.job)
+    packed_job, job_row = job_lookup.find(context, command.job)
     check_update(context, command)
     if not command.HasField("settings"):
         return JobChanged(command.job)
@@ -53,74 +53,74 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     profile = context.catalog.intern_profile(settings.profiles[0])
     context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
-    stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, job_key)
+    stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, packed_job)
     # Before the schedule changes, the old schedule's due ticks fire or are recorded as skipped. A one-off job that
     # stays one-off is exempt: it does not fire for its old time even if that is due, and only waits for the new time.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
-        job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
-        schedule_end.skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
-    processed_ms = processed_until_ms(context, job_key, job_row) if changes_schedule else 0
+        job_row = schedule_end.fire_due_ticks(context, packed_job, job_row)
+        schedule_end.skip_due_ticks(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
+    processed_ms = processed_until_ms(context, packed_job, job_row) if changes_schedule else 0
     if changes_schedule:
-        schedule_end.leave_schedule(context, job_key, job_row)
+        schedule_end.leave_schedule(context, packed_job, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
-            backfills.cancel_running(context, job_key)
+            backfills.cancel_running(context, packed_job)
     # If the payload changes, each unfinished execution gets a copy of the old one. That includes the executions just
     # fired for the old schedule, which were due before the update.
-    for execution_key in _executions_using_job_payload(context, job_key, job_row) if command.changes_payload else ():
-        overlap.set_own_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
+    for execution_key in _executions_using_job_payload(context, packed_job, job_row) if command.changes_payload else ():
+        overlap.set_own_payload(context, execution_key, _payload(context, packed_job, job_row), is_old=True)
     if command.changes_payload:
-        job_row = _change_payload(context, job_key, job_row, new.payload)
-    job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
-    job_row = _change_name_and_labels(context, command, job_key, job_row, profile)
-    job_table.put(context.writer, job_key, job_row)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
-    current_handler.reroute_stranded(context, job_key, job_row)
+        job_row = _change_payload(context, packed_job, job_row, new.payload)
+    job_row = _change_profile(context, packed_job, job_row, profile, is_rescheduled=changes_schedule)
+    job_row = _change_name_and_labels(context, command, packed_job, job_row, profile)
+    job_table.put(context.writer, packed_job, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
+    current_handler.reroute_stranded(context, packed_job, job_row)
     if changes_schedule:
-        _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
-        since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
+        _change_schedule(context, settings, packed_job, job_row, profile, after_ms=processed_ms)
+        since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
     if was_completed and changes_schedule:
         # The count of runs for `max_runs` restarts.
-        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
-        _take_name(context, job_key, job_row, profile.message.namespace)
+        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS))
+        _take_name(context, packed_job, job_row, profile.message.namespace)
         if stays_paused:
-            completed_pause.resume(context, job_key)
-            _pause_again(context, job_key)
+            completed_pause.resume(context, packed_job)
+            _pause_again(context, packed_job)
     return JobChanged(command.job)
 
 
-def _is_paused_while_completed(context: ApplyContext, job_key: bytes) -> bool:
+def _is_paused_while_completed(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether a COMPLETED job is paused, individually or with its workflow. Its state field cannot show that."""
     if context.level < levels.LEVEL_3:
         return False
-    workflow = workflows.workflow_of(context, job_key)
-    return completed_pause.is_paused(context, job_key) or bool(
+    workflow = workflows.workflow_of(context, packed_job)
+    return completed_pause.is_paused(context, packed_job) or bool(
         workflow and workflows.has_only_paused_steps(context, workflow)
     )
 
 
-def _pause_again(context: ApplyContext, job_key: bytes) -> None:
+def _pause_again(context: ApplyContext, packed_job: bytes) -> None:
     """Pauses a formerly COMPLETED job again, after it got a new schedule.
 
     If that schedule has no tick, the job is COMPLETED again, and only its overlap queue and backfill can be paused.
     """
-    job_row = job_table.get_all(context.writer, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [packed_job])[0]
     if pausing.is_pausable(context, job_row):
-        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
+        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job)))
     else:
-        completed_pause.pause_if_work_pending(context, job_key, job_row)
+        completed_pause.pause_if_work_pending(context, packed_job, job_row)
 
 
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     """Raises any error that `apply_update_job` would raise, without writing anything."""
-    job_key, job_row = job_lookup.find(context, command.job)
-    if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
+    packed_job, job_row = job_lookup.find(context, command.job)
+    if etag_of(job_row, _payload(context, packed_job, job_row), _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return
-    _check(context, command, job_key, job_row)
+    _check(context, command, packed_job, job_row)
     if command.changes_payload:
-        check_payloads_kept(command.job, len(_executions_using_job_payload(context, job_key, job_row)))
+        check_payloads_kept(command.job, len(_executions_using_job_payload(context, packed_job, job_row)))
 
 
 def check_payloads_kept(job: int, count: int) -> None:
@@ -133,16 +133,16 @@ def check_payloads_kept(job: int, count: int) -> None:
         )
 
 
-def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
+def begin_after(context: ApplyContext, packed_job: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
     """Moves a new recurring job past the ticks that the job it replaces has already run or skipped."""
-    job_row = job_table.get_all(context.writer, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [packed_job])[0]
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if tick_ms <= processed_ms:
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
-        schedule_end.leave_schedule(context, job_key, job_row)
-        _change_schedule(context, settings, job_key, job_row, profile, after_ms=processed_ms)
-        since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
+        schedule_end.leave_schedule(context, packed_job, job_row)
+        _change_schedule(context, settings, packed_job, job_row, profile, after_ms=processed_ms)
+        since = keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(processed_ms))
 
 
@@ -150,24 +150,24 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
     """Moves a one-off job that has not fired to a new time. Raises InvalidField, JobNotFound or JobStateForbids."""
     if not 0 <= command.due_ms < job_checks.MAX_DUE_MS:
         raise InvalidField(f"must be 0–{job_checks.MAX_DUE_MS - 1:,} ms since 1970", field="run_at")
-    job_key, job_row = job_lookup.find(context, command.job)
+    packed_job, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] not in (
         rows.JOB_WAITING,
         rows.JOB_PAUSED,
     ):
         raise JobStateForbids("only a one-off job that has not fired yet can be rescheduled", job=str(command.job))
-    retired.refuse_new_work(context, job_key)
+    retired.refuse_new_work(context, packed_job)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_entry.remove(context, job_key, job_row)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
+        due_entry.remove(context, packed_job, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
     job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
-    job_table.put(context.writer, job_key, job_row)
+    job_table.put(context.writer, packed_job, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_entry.put(context, job_key, job_row)
+        due_entry.put(context, packed_job, job_row)
     return JobChanged(command.job)
 
 
-def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes) -> None:
+def _check(context: ApplyContext, command: command_pb2.UpdateJob, packed_job: bytes, job_row: bytes) -> None:
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
         raise InvalidField(
@@ -181,7 +181,7 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
     if state in _FINAL_STATES:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
     if command.changes_schedule or command.changes_name:
-        retired.refuse_new_work(context, job_key)
+        retired.refuse_new_work(context, packed_job)
     if command.changes_schedule and state in _NO_SCHEDULE:
         raise JobStateForbids(
             "the schedule of a one-off job that has fired, or of a job that waits for upstream jobs, cannot "
@@ -193,7 +193,7 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
     if (recurs or gets_name) and families.range_of(context.writer, command.job):
         raise JobStateForbids("a child job runs once, and has no name", job=str(command.job))
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
-    if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, job_key):
+    if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, packed_job):
         raise JobStateForbids(
             f"the job has downstream jobs, so it must stay {'one-off' if is_once else 'recurring'}; delete them first,"
             " or create another job",
@@ -209,8 +209,8 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
         _check_name_is_free(context, job_row, before.namespace)
 
 
-def _has_downstreams(context: ApplyContext, job_key: bytes) -> bool:
-    return context.writer.get(context.tables.edges, keys.edges_of(job_key)) is not None
+def _has_downstreams(context: ApplyContext, packed_job: bytes) -> bool:
+    return context.writer.get(context.tables.edges, keys.edges_of(packed_job)) is not None
 
 
 def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
@@ -232,16 +232,16 @@ def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -
         raise NameTaken(field="jobs[0].name")
 
 
-def _take_name(context: ApplyContext, job_key: bytes, job_row: bytes, namespace: str) -> None:
+def _take_name(context: ApplyContext, packed_job: bytes, job_row: bytes, namespace: str) -> None:
     name = rows.JobRow.unpack(job_row).name
     if name:
-        context.names.put(namespace, name, job_key)
+        context.names.put(namespace, name, packed_job)
 
 
-def _payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def _payload(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     if job_row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
         return b""
-    return context.writer.get_all(context.tables.payloads, [job_key])[0]
+    return context.writer.get_all(context.tables.payloads, [packed_job])[0]
 
 
 def _every_ms(context: ApplyContext, job_row: bytes) -> int:
@@ -249,9 +249,9 @@ def _every_ms(context: ApplyContext, job_row: bytes) -> int:
     return context.catalog.schedule(schedule).every_ms if schedule != rows.NO_SCHEDULE else 0
 
 
-def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
+def _executions_using_job_payload(context: ApplyContext, packed_job: bytes, job_row: bytes) -> list[bytes]:
     """Returns the keys of the job's unfinished executions that use the job's payload rather than their own."""
-    found, _ = unfinished.in_flight(context, job_key, job_row)
+    found, _ = unfinished.in_flight(context, packed_job, job_row)
     return [
         execution_key
         for execution_key, execution_row in found
@@ -259,16 +259,16 @@ def _executions_using_job_payload(context: ApplyContext, job_key: bytes, job_row
     ]
 
 
-def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:
+def _change_payload(context: ApplyContext, packed_job: bytes, job_row: bytes, payload: bytes) -> bytes:
     if payload:
-        context.writer.put(context.tables.payloads, job_key, payload)
+        context.writer.put(context.tables.payloads, packed_job, payload)
     elif job_row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
-        context.writer.delete(context.tables.payloads, job_key)
+        context.writer.delete(context.tables.payloads, packed_job)
     return rows.changed_job(job_row, payload_bytes=len(payload))
 
 
 def _change_profile(
-    context: ApplyContext, job_key: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
+    context: ApplyContext, packed_job: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
 ) -> bytes:
     """Points the job to its new profile (interned settings), and returns its row.
 
@@ -280,18 +280,18 @@ def _change_profile(
         return job_row
     changes_age = before.retention_age_ms != profile.retention_age_ms
     if changes_age or before.retention_executions != profile.retention_executions:
-        expiry.on_retention_changed(context, job_key, job_row, of_age=changes_age)
-    is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
+        expiry.on_retention_changed(context, packed_job, job_row, of_age=changes_age)
+    is_paced = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED)) is not None
     # A job that catches up with `catch_up_interval` is *paced*: its due time is postponed, to space out the missed
     # ticks. That due time stays, as long as the new settings pace the job too.
     paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
     if moves:
-        due_entry.remove(context, job_key, job_row)
-    job_table.put(context.writer, job_key, changed)
+        due_entry.remove(context, packed_job, job_row)
+    job_table.put(context.writer, packed_job, changed)
     if moves:
-        due_entry.put(context, job_key, changed)
+        due_entry.put(context, packed_job, changed)
     if (
         not is_rescheduled
         and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
@@ -300,7 +300,7 @@ def _change_profile(
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.note_early(schedule, profile.early_ms)
         outages.note_settings(context, schedule, profile.message)
-    overlap.policy_changed(context, job_key, job_row, changed)
+    overlap.policy_changed(context, packed_job, job_row, changed)
     # `keep_ticks` below flags the job, so that the tick table keeps past ticks for it. Only a job that is behind its
     # schedule gets the flag, which is cleared when it has caught up. For a job that is on time or COMPLETED, nothing
     # would ever clear it.
@@ -311,7 +311,7 @@ def _change_profile(
     if not is_rescheduled and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
         # The new catch-up policy may run missed ticks that the old one would have skipped, including those that a
         # paused job has yet to miss.
-        catch_up.keep_ticks(context, job_key, changed)
+        catch_up.keep_ticks(context, packed_job, changed)
     return changed
 
 
@@ -320,18 +320,18 @@ def _jitter(profile: Profile) -> tuple[int, int]:
 
 
 def _change_name_and_labels(
-    context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
+    context: ApplyContext, command: command_pb2.UpdateJob, packed_job: bytes, job_row: bytes, profile: Profile
 ) -> bytes:
     """Updates the name index, and returns the job's row with the new name and labels."""
     old = rows.JobRow.unpack(job_row).name
     new = command.settings.jobs[0]
     if command.changes_name:
-        declarations.forget_job(context, job_key, job_row)
+        declarations.forget_job(context, packed_job, job_row)
         namespace = profile.message.namespace
         if old:
-            job_names.free(context.writer, namespace, old, job_key)
+            job_names.free(context.writer, namespace, old, packed_job)
         if new.name:
-            context.names.put(namespace, new.name, job_key)
+            context.names.put(namespace, new.name, packed_job)
     name = new.name if command.changes_name else old
     return rows.relabelled_job(job_row, name, new.labels.items())
 
@@ -339,7 +339,7 @@ def _change_name_and_labels(
 def _change_schedule(
     context: ApplyContext,
     settings: command_pb2.CreateJobs,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     profile: Profile,
     *,
@@ -374,15 +374,15 @@ def _change_schedule(
         # A downstream job may also depend on jobs that keep the former schedule. The tick tables of both schedules must
         # then store more of an outage's ticks; see outages.py.
         for schedule_key in (job_row[rows.JOB_SCHEDULE], new_schedule):
-            outages.note_downstreams(context, schedule_key, job_key)
+            outages.note_downstreams(context, schedule_key, packed_job)
     changed = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )
-    job_table.put(context.writer, job_key, changed)
+    job_table.put(context.writer, packed_job, changed)
     if state == rows.JOB_AWAITING_TICKS:
-        context.writer.put(context.tables.awaiting_ticks, new_schedule + job_key, b"")
+        context.writer.put(context.tables.awaiting_ticks, new_schedule + packed_job, b"")
         schedules.request_stamping(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
-        due_entry.put(context, job_key, changed)
+        due_entry.put(context, packed_job, changed)
     if is_paused:
-        pausing.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
+        pausing.remember_tick(context, packed_job, changed, waits=state == rows.JOB_WAITING)

@@ -33,79 +33,79 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
 
     Each step of the workflow costs one unit of work, and so does each row written and each execution searched.
     """
-    writer, operation, steps = (
+    writer, operation, units = (
         context.writer,
         operation_queue.load(context, declared_keys.operation(work.job, work.execution)),
         0,
     )
     while operation.position < operation.count:
-        if steps >= limit:
+        if units >= limit:
             operation_queue.save(context, operation)
-            return steps
-        job_key, written_rows = keys.pack_id(operation.first + operation.position), writer.written_rows
-        job_row = job_table.get(writer, job_key)
+            return units
+        packed_job, written_rows = keys.pack_id(operation.first + operation.position), writer.written_rows
+        job_row = job_table.get(writer, packed_job)
         if job_row is not None:
-            steps += _history_steps(context, operation, job_key)
+            units += _history_units(context, operation, packed_job)
             if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
-                _apply_action(context, operation, job_key, job_row)
-            elif retirement.suspend_if_busy(context, operation, job_key, job_row):
+                _apply_action(context, operation, packed_job, job_row)
+            elif retirement.suspend_if_busy(context, operation, packed_job, job_row):
                 context.graph.done(work_key)
-                return steps + (writer.written_rows - written_rows if operation.search_at else 0)
+                return units + (writer.written_rows - written_rows if operation.search_at else 0)
         if operation.declaration:
-            retirement.unblock_successors(context, operation, job_key)
+            retirement.unblock_successors(context, operation, packed_job)
         operation.position += 1
         operation.search_at = 0
-        steps += 1 + writer.written_rows - written_rows
+        units += 1 + writer.written_rows - written_rows
     if operation.action == command_pb2.WORKFLOW_ACTION_RETIRE:
-        return steps + retirement.end_pass(context, operation, work_key)
+        return units + retirement.end_pass(context, operation, work_key)
     writer.delete(context.tables.declared, operation_queue.key_of(operation))
     if operation.declaration:
         writer.delete(context.tables.declared, retirement.retiring_key(operation))
     context.graph.done(work_key)
-    return steps
+    return units
 
 
 def _apply_action(
-    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes, job_row: bytes
 ) -> None:
-    job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
+    job, state = keys.unpack_id(packed_job), job_row[rows.JOB_STATE]
     if operation.action == command_pb2.WORKFLOW_ACTION_PAUSE:
-        completed_pause.pause_if_work_pending(context, job_key, job_row)
+        completed_pause.pause_if_work_pending(context, packed_job, job_row)
         if pausing.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pausing.pause_job(context, command_pb2.PauseJob(job=job, note=operation.note))
     elif operation.action == command_pb2.WORKFLOW_ACTION_RESUME:
         if state == rows.JOB_BLOCKED_PAUSED or (
-            state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
+            state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, packed_job)
         ):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
-        overlap.resume_completed(context, job_key)
+        overlap.resume_completed(context, packed_job)
     elif operation.action == command_pb2.WORKFLOW_ACTION_RELEASE:
         if state in retirement.WAITING_STATES:
             context.graph.add(Work(WorkKind.EVALUATE, job))
-        operation_queue.wake_retirement(context, job_key)
+        operation_queue.wake_retirement(context, packed_job)
     else:
-        _cancel(context, job_key, job_row)
+        _cancel(context, packed_job, job_row)
         if operation.action == command_pb2.WORKFLOW_ACTION_DELETE:
-            delete.remove_job(context, job_key, job_table.get_all(context.writer, [job_key])[0])
+            delete.remove_job(context, packed_job, job_table.get_all(context.writer, [packed_job])[0])
 
 
-def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _cancel(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Cancels a job and its executions, even running ones.
 
     A one-off job that has fired is not set to CANCELLED itself, because its state follows from its execution's.
     """
-    overlap.skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+    overlap.skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    executions, has_older = unfinished.in_flight(context, packed_job, job_row)
     for execution_key, execution_row in executions:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
-    cancelling.cancel_below_job(context, job_key)
+    cancelling.cancel_below_job(context, packed_job)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
-            cancellation.cancel_older(context, job_key)
-        cancellation.set_cancelled(context, job_key, job_row)
+            cancellation.cancel_older(context, packed_job)
+        cancellation.set_cancelled(context, packed_job, job_row)
 
 
-def _history_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> int:
+def _history_units(context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes) -> int:
     """Returns the cost, in units of work, of searching a dependent job's history for unfinished executions."""
     if operation.action in (
         command_pb2.WORKFLOW_ACTION_PAUSE,
@@ -113,5 +113,5 @@ def _history_steps(context: ApplyContext, operation: command_pb2.WorkflowOperati
         command_pb2.WORKFLOW_ACTION_RELEASE,
     ):
         return 0
-    history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER))
+    history = with_prefix(context.writer, context.tables.extras, keys.extra(packed_job, keys.EXTRA_OUT_OF_ORDER))
     return sum(1 for _ in islice(history, unfinished.MAX_EXECUTIONS))

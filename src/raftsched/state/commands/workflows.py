@@ -83,8 +83,8 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
         return WorkflowChanged(workflow, time_ms)
     workflow = find_workflow(context.writer, command.workflow)
     roots = {
-        job_key: job_row
-        for job_key, job_row in _jobs(context, workflow).items()
+        packed_job: job_row
+        for packed_job, job_row in _jobs(context, workflow).items()
         if job_row[rows.JOB_STATE] not in _OVER and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends
     }
     if not roots:
@@ -96,8 +96,10 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
         raise JobStateForbids("the workflow is paused; resume it first", workflow_id=str(workflow))
     if all(job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE for job_row in roots.values()):
         time_ms = context.now_ms
-        for job_key in roots:
-            update.apply_reschedule_job(context, command_pb2.RescheduleJob(job=keys.unpack_id(job_key), due_ms=time_ms))
+        for packed_job in roots:
+            update.apply_reschedule_job(
+                context, command_pb2.RescheduleJob(job=keys.unpack_id(packed_job), due_ms=time_ms)
+            )
     else:
         time_ms = _start(context, roots, ignore_overlap=command.ignore_overlap)
     idempotency_keys.put(context, remembered, id_columns.pack_ids((workflow, time_ms, command.ignore_overlap)))
@@ -114,16 +116,18 @@ def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
 def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:
     """Starts all roots with one scheduled time, and returns it. Downstream steps match upstream runs by that time."""
     time_ms = context.now_ms
-    for job_key, job_row in roots.items():
-        if not ignore_overlap and overlap.is_refused(context, job_key, job_row):
+    for packed_job, job_row in roots.items():
+        if not ignore_overlap and overlap.is_refused(context, packed_job, job_row):
             raise OverlapRefused(
                 "A step without upstreams has not finished the workflow's last run; wait for it, or set "
                 "ignore_overlap.",
-                job=str(keys.unpack_id(job_key)),
+                job=str(keys.unpack_id(packed_job)),
             )
-        time_ms = trigger.free_time_ms(context, job_key, job_row, time_ms)
+        time_ms = trigger.free_time_ms(context, packed_job, job_row, time_ms)
     cause = execution_pb2.EXECUTION_CAUSE_TRIGGER
-    for job_key, job_row in roots.items():
-        overlap.start(context, job_key, job_row, time_ms, cause, ignore_overlap=ignore_overlap)
-        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER), keys.pack_id(time_ms))
+    for packed_job, job_row in roots.items():
+        overlap.start(context, packed_job, job_row, time_ms, cause, ignore_overlap=ignore_overlap)
+        context.writer.put(
+            context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_TRIGGER), keys.pack_id(time_ms)
+        )
     return time_ms

@@ -36,13 +36,13 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     checked_results(context, command)
     stale: list[int] = []
     for block in command.blocks:
-        positions = _BlockPositions(block.executions)
+        positions = _LeaseBlockPositions(block.executions)
         times = id_columns.interleave(block.started_ms, block.ended_ms)
 
         def succeed(
             status: int,
             leased: Sequence[Group],
-            positions: _BlockPositions = positions,
+            positions: _LeaseBlockPositions = positions,
             times: bytes = times,
             results: Sequence[bytes] = block.results,
         ) -> bool:
@@ -82,7 +82,7 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
 
     stale: list[int] = []
     for block in command.blocks:
-        _apply_report(context, block.token, _BlockPositions(block.executions), start, stale)
+        _apply_report(context, block.token, _LeaseBlockPositions(block.executions), start, stale)
     return Acknowledged(stale)
 
 
@@ -105,7 +105,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
 
     stale: list[int] = []
     for block in command.blocks:
-        _apply_report(context, block.token, _BlockPositions(block.executions), release, stale)
+        _apply_report(context, block.token, _LeaseBlockPositions(block.executions), release, stale)
     return Acknowledged(stale)
 
 
@@ -132,16 +132,16 @@ def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
 
 
 def _store_results(
-    context: ApplyContext, leased: Sequence[Group], positions: "_BlockPositions", results: Sequence[bytes]
+    context: ApplyContext, leased: Sequence[Group], positions: "_LeaseBlockPositions", results: Sequence[bytes]
 ) -> None:
-    """Stores the results of these executions. `results` is parallel to the block."""
+    """Stores the results of these executions. `results` is parallel to the lease block."""
     results = positions.pick(_ids(leased), results)
     if kept := list(filter(None, results)):
         context.writer.put_many(context.tables.results, list(compress(groups.numbers(leased), results)), kept)
 
 
-class _BlockPositions:
-    """Maps each execution id of a block to its position. A repeated id keeps its first position."""
+class _LeaseBlockPositions:
+    """Maps each execution id of a lease block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
         self._positions: dict[int, int] = {}
@@ -156,13 +156,13 @@ class _BlockPositions:
             self.ids = sorted(self._positions)
 
     def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
-        """Returns the values for these execution ids, from a list that is parallel to the block."""
+        """Returns the values for these execution ids, from a list that is parallel to the lease block."""
         return picked(values, self._positions_of(ids))
 
     def times_of(self, one: Group, times: bytes) -> bytes:
         """Returns the group's start and end times.
 
-        `times` has a packed pair for each execution of the block, in order.
+        `times` has a packed pair for each execution of the lease block, in order.
         """
         width = columns.TIMES_BYTES
         if isinstance(one, Segment) and not self._positions:
@@ -175,9 +175,9 @@ class _BlockPositions:
 
 
 def _apply_report(
-    context: ApplyContext, token: int, positions: _BlockPositions, transition: Transition, stale: list[int]
+    context: ApplyContext, token: int, positions: _LeaseBlockPositions, transition: Transition, stale: list[int]
 ) -> None:
-    """Calls the transition on the block's executions that have this token, once for each status and session.
+    """Calls the transition on the lease block's executions that have this token, once for each status and session.
 
     Appends to `stale` the executions that the transition rejects, that have another token, or that do not exist.
     """

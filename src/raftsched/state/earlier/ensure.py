@@ -38,19 +38,19 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
     """
     processed_ms = 0
     jobs = job_table.get_many(context.writer, id_columns.pack_id_range(declared.id, declared.count))
-    for job_key, job_row in jobs:
+    for packed_job, job_row in jobs:
         state = job_row[rows.JOB_STATE]
         if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):
             continue
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            removal.free_name(context, job_key, job_row)
+            removal.free_name(context, packed_job, job_row)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-            fired_row = schedule_end.fire_due_ticks(context, job_key, job_row)
+            fired_row = schedule_end.fire_due_ticks(context, packed_job, job_row)
             processed_ms = max(
-                processed_ms, schedule_end.end_schedule(context, job_key, fired_row, SKIP_REASON_UPDATED)
+                processed_ms, schedule_end.end_schedule(context, packed_job, fired_row, SKIP_REASON_UPDATED)
             )
         else:
-            retirement.stop_one_off(context, declared, job_key, job_row)
+            retirement.stop_one_off(context, declared, packed_job, job_row)
     if jobs:
         operation_queue.begin(context, command_pb2.WORKFLOW_ACTION_RETIRE, declared.id, declared.count)
     return processed_ms

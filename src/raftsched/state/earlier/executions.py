@@ -34,15 +34,15 @@ class _WriterOfLevel2(GroupWriter):
         return False
 
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
-        kinds: dict[int, dict[int, int]] = {}
+        index_states: dict[int, dict[int, int]] = {}
         times_ms: dict[int, list[int]] = {}
         for alike in _group_by_summary(groups.segments(changed), any_times=bool(ended_by_ms)):
-            kind, span = summary(alike[0], ended_by_ms)
+            index_state, time_bounds = summary(alike[0], ended_by_ms)
             for section, bits in execution_index.bits_of([(one.first, one.end) for one in alike]).items():
-                by_kind = kinds.setdefault(section, {})
-                by_kind[kind] = by_kind.get(kind, 0) | bits
-                times_ms.setdefault(section, []).extend(span)
-        execution_index.write_sections(self._writer, kinds, times_ms)
+                by_state = index_states.setdefault(section, {})
+                by_state[index_state] = by_state.get(index_state, 0) | bits
+                times_ms.setdefault(section, []).extend(time_bounds)
+        execution_index.write_sections(self._writer, index_states, times_ms)
 
 
 class _WriterOfLevel1(_WriterOfLevel2):
@@ -81,7 +81,7 @@ class ExecutionsOfLevel3(Executions):
     def append(self, batch: ExecutionBatch) -> None:
         heads = [execution_row[rows.EXECUTION_PREVIOUS.start : columns.STATE_AT] for execution_row in batch.rows()]
         state = batch.row(0)[columns.STATE]
-        self.earlier.put_groups([columns.segment(batch.ids.item(0), b"".join(batch.job_keys()), heads, state)])
+        self.earlier.put_groups([columns.segment(batch.ids.item(0), b"".join(batch.packed_jobs()), heads, state)])
 
     def add(self, execution_key: bytes, execution_row: bytes) -> None:
         self.earlier.put(execution_key, execution_row)

@@ -36,7 +36,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
 
 
 def _failures_at(block: command_pb2.FailedBlock, positions: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
-    """Yields the failures at these positions of the block as individual messages."""
+    """Yields the failures at these positions of the failure block as individual messages."""
     asked, started_ms, ended_ms = map(id_columns.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
     errors = similar_texts.Texts(block.errors)
     for at in positions:

@@ -33,7 +33,7 @@ _NEVER, _TOO_LATE, _VARIES = -1, -2, -3
 
 
 def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[int]:
-    """Fails the block's executions that the fast path can handle.
+    """Fails the failure block's executions that the fast path can handle.
 
     Returns the positions, within the block, of the executions that the caller must pass to failures.py: those with a
     stale token, and rare cases such as a pending cancel request.
@@ -50,7 +50,7 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
 
 
 def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
-    """Returns the executions that are leased under the block's token, in groups that are stored together.
+    """Returns the executions that are leased under the failure block's token, in groups that are stored together.
 
     Omits a group if a cancel was requested for any of its executions. Returns nothing if the worker lacked the handler.
     """
@@ -59,8 +59,8 @@ def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequen
     token = keys.pack_id(block.token)
     return [
         one
-        for whole in context.executions.earlier.gather(asked)
-        for one in (columns.within_chunks([whole]) if isinstance(whole, Segment) else whole.by_lease())
+        for stored in context.executions.earlier.gather(asked)
+        for one in (columns.within_chunks([stored]) if isinstance(stored, Segment) else stored.by_lease())
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
         and not any(cause & rows.CANCEL_REQUESTED for cause in set(groups.causes([one])))
@@ -76,25 +76,29 @@ def _failed(
     if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
         return
     errors, policy = Texts(block.errors), _Policy(context, block)
-    segments = [whole for whole in leased if isinstance(whole, Segment)]
-    for group in [whole for whole in leased if isinstance(whole, RowGroup)]:
-        heads = policy.packed_retry_fields(group, leased_ms)
-        segments += [columns.of_row(group.ids[at], group.rows()[at]) for at, head in enumerate(heads) if not head]
-        if any(heads):
-            retried = group.some(list(compress(range(group.count), heads)))
-            places = [bisect_left(asked, execution) for execution in retried.ids]
-            runs = picked(id_columns.split(times, columns.TIMES_BYTES), places)
-            yield retried.failed(FAIL[group.status], runs, map(add, filter(None, heads), map(errors.text, places)))
-    for whole in sorted(segments, key=columns.first):
-        first_began_ms = whole.first_began_ms or leased_ms
-        for one, retry_ms in policy.by_retry_time(whole, first_began_ms):
+    segments = [group for group in leased if isinstance(group, Segment)]
+    for row_group in [group for group in leased if isinstance(group, RowGroup)]:
+        # The rows that get a retry stay in one group. Each of the others is handled below, as a segment of its own.
+        retry_fields = policy.packed_retry_fields(row_group, leased_ms)
+        without_retry = [at for at, fields in enumerate(retry_fields) if not fields]
+        segments += [columns.of_row(row_group.ids[at], row_group.rows()[at]) for at in without_retry]
+        if any(retry_fields):
+            retried = row_group.some(list(compress(range(row_group.count), retry_fields)))
+            positions_in_report = [bisect_left(asked, execution) for execution in retried.ids]
+            starts_and_ends = picked(id_columns.split(times, columns.TIMES_BYTES), positions_in_report)
+            tails = map(add, filter(None, retry_fields), map(errors.text, positions_in_report))
+            yield retried.failed(FAIL[row_group.status], starts_and_ends, tails)
+    for segment in sorted(segments, key=columns.first):
+        first_began_ms = segment.first_began_ms or leased_ms
+        for part, retry_ms in policy.by_retry_time(segment, first_began_ms):
             if retry_ms == _TOO_LATE:
                 continue
-            steps, changed_ms = (DEAD_LETTER, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
-            start = bisect_left(asked, one.first)
-            stop = start + one.count
-            yield one.failed(
-                steps[one.status],
+            next_states, changed_ms = (DEAD_LETTER, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
+            # The part's ids are consecutive, and so are their positions in the report.
+            start = bisect_left(asked, part.first)
+            stop = start + part.count
+            yield part.failed(
+                next_states[part.status],
                 times[start * columns.TIMES_BYTES : stop * columns.TIMES_BYTES],
                 rows.EXECUTION_EXTRA.pack(changed_ms, 0, first_began_ms) + errors.part(start, stop),
                 clears_suspicion=retry_ms != _NEVER,
@@ -109,16 +113,16 @@ class _Policy:
         self._failure = failures.Failure(0, 0, "", block.permanent, tuple(block.error_classes), block.retry_after_ms)
         self._known: dict[tuple[bytes, int, int], int] = {}
 
-    def by_retry_time(self, whole: Segment, first_began_ms: int) -> Iterator[tuple[Segment, int]]:
+    def by_retry_time(self, segment: Segment, first_began_ms: int) -> Iterator[tuple[Segment, int]]:
         """Yields (segment, retry time): once if all executions have the same time, otherwise per execution."""
-        failed = whole.failures + 1
-        retry_ms, *others = {self._shared_ms(key, failed, first_began_ms) for key in set(whole.profile_keys())}
+        failed = segment.failures + 1
+        retry_ms, *others = {self._shared_ms(key, failed, first_began_ms) for key in set(segment.profile_keys())}
         # Each dead letter gets a separate row, because dead letters are replayed and discarded individually.
         if not others and retry_ms not in (_NEVER, _VARIES):
-            yield whole, retry_ms
+            yield segment, retry_ms
             return
-        for execution in range(whole.first, whole.end):
-            one = whole.part(execution, execution + 1)
+        for execution in range(segment.first, segment.end):
+            one = segment.part(execution, execution + 1)
             (profile_key,) = one.profile_keys()
             yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
 
@@ -128,12 +132,12 @@ class _Policy:
         They include the time of its retry and that of its first attempt. The item is empty for an execution that gets
         no retry.
         """
-        heads = []
+        fields = []
         for execution, row, before in zip(group.ids, group.rows(), group.failure_counts(), strict=True):
             began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS) or leased_ms
             retry_ms = self._retry_ms(row[rows.EXECUTION_PROFILE], before + 1, began_ms, execution)
-            heads.append(rows.EXECUTION_EXTRA.pack(retry_ms, 0, began_ms) if retry_ms >= 0 else b"")
-        return heads
+            fields.append(rows.EXECUTION_EXTRA.pack(retry_ms, 0, began_ms) if retry_ms >= 0 else b"")
+        return fields
 
     def _shared_ms(self, profile_key: bytes, failed: int, first_began_ms: int) -> int:
         case = profile_key, failed, first_began_ms

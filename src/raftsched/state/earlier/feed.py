@@ -50,8 +50,8 @@ class FeedOfLevel1(FeedOfLevel3):
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
         pass
 
-    def job(self, event_type: int, job_key: bytes, job_row: bytes, skip_reason: int = 0) -> None:
+    def job(self, event_type: int, packed_job: bytes, job_row: bytes, skip_reason: int = 0) -> None:
         pass
 
-    def jobs(self, event_type: int, job_keys: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
+    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
         pass

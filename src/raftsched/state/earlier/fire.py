@@ -61,7 +61,7 @@ _schedule_of, _tick_of, _due_ms_of = itemgetter(_SCHEDULE), itemgetter(_TICK), i
 _head_of, _case_of = itemgetter(rows.JOB_EXECUTION_HEAD), itemgetter(_SCHEDULE, _TICK)
 
 
-class _Step(NamedTuple):
+class _TickDecision(NamedTuple):
     """The decision for jobs of one schedule that wait for the same tick: which tick fires, and which comes next."""
 
     fire_ms: int
@@ -117,7 +117,7 @@ def fire_with(
         more = due_ms is not None and due_ms <= context.now_ms
     count, written = len(taken) - left, context.writer.written_rows - rows_before
     return Fired(
-        count, more, is_light=len(batch.job_keys) >= LIGHT_FROM and written <= LIGHT_ROWS * len(batch.job_keys)
+        count, more, is_light=len(batch.packed_jobs) >= LIGHT_FROM and written <= LIGHT_ROWS * len(batch.packed_jobs)
     )
 
 
@@ -136,15 +136,15 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
     """Fires jobs one by one, until the command has written as many rows as it may.
 
     Puts the remaining jobs back into the due index, and returns their number. Each item of `jobs` is a job's position
-    in the due index (shard and due time), its job key and its row.
+    in the due index (shard and due time), its packed job id and its row.
     """
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
-    fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
+    fired = fire_singly.fire_jobs(context, [packed_job for _, packed_job, _ in jobs], Budget(context.writer))
     left = sorted(jobs[fired:])
     for schedule, same in grouped([job_row[rows.JOB_SCHEDULE] for _, _, job_row in left], left):
         kind = rows.DUE_TICK if schedule != rows.NO_SCHEDULE else rows.DUE_FIRST
         times_ms = [keys.due_ms_of(place) for place, _, _ in same]
-        context.due.put_jobs([keys.unpack_id(job_key) for _, job_key, _ in same], times_ms, kind)
+        context.due.put_jobs([keys.unpack_id(packed_job) for _, packed_job, _ in same], times_ms, kind)
     return len(left)
 
 
@@ -208,7 +208,7 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
     if busy or context.successors:
         each = zip(next_ms, jobs.keys, jobs.rows, strict=True)
         next_ms = [
-            0 if job_row[_LAST] in busy or job_key in context.successors else at for at, job_key, job_row in each
+            0 if job_row[_LAST] in busy or packed_job in context.successors else at for at, packed_job, job_row in each
         ]
     others = jobs.some([] if all(next_ms) else [at for at, time_ms in enumerate(next_ms) if not time_ms])
     if others:
@@ -226,52 +226,52 @@ def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick
         next_ms = timetable.after(tick_ms) or 0
         is_latest = next_ms > context.now_ms + profile.early_ms and timetable.holds(tick_ms)
     else:
-        step = _on_time(context, profile, timetable, tick_ms)
-        next_ms, is_latest = (step and step.next_ms) or 0, True
+        decision = _on_time(context, profile, timetable, tick_ms)
+        next_ms, is_latest = (decision and decision.next_ms) or 0, True
     return next_ms if is_latest and not ran_ahead.any_has_run(context, tick_ms) else 0
 
 
 def fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
     """Fires jobs that share a schedule and firing policies, whether they are on time or late."""
     if context.successors and not context.successors.isdisjoint(jobs.keys):
-        batch.add_singly(jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key in context.successors]))
-        jobs = jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key not in context.successors])
+        batch.add_singly(jobs.some([at for at, packed_job in enumerate(jobs.keys) if packed_job in context.successors]))
+        jobs = jobs.some([at for at, packed_job in enumerate(jobs.keys) if packed_job not in context.successors])
         if not jobs:
             return
     timetable = context.ticks.timetable(schedule)
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
     for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):
         tick_ms = keys.unpack_id(label)
-        for step, same_step in _steps(context, profile, timetable, tick_ms, same_tick):
-            if step is None or ran_ahead.any_has_run(context, step.fire_ms):
-                batch.add_singly(same_step)
+        for decision, same_decision in _decisions(context, profile, timetable, tick_ms, same_tick):
+            if decision is None or ran_ahead.any_has_run(context, decision.fire_ms):
+                batch.add_singly(same_decision)
                 continue
-            if step.passed:
-                last_ms, count = step.passed_last_ms, step.passed
-                for job_key in same_step.keys:
-                    jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
-                    skipped.record_passed(context, timetable, job_key, tick_ms, last_ms, count, jitter_ms=jitter_ms)
-            is_busy = [job_row[_LAST] in busy for job_row in same_step.rows] if busy else []
+            if decision.passed:
+                last_ms, count = decision.passed_last_ms, decision.passed
+                for packed_job in same_decision.keys:
+                    jitter_ms = profile.jitter_of(keys.unpack_id(packed_job))
+                    skipped.record_passed(context, timetable, packed_job, tick_ms, last_ms, count, jitter_ms=jitter_ms)
+            is_busy = [job_row[_LAST] in busy for job_row in same_decision.rows] if busy else []
             if any(is_busy):
                 _skip(
                     context,
                     timetable,
-                    step,
-                    same_step.some([at for at, is_overlapping in enumerate(is_busy) if is_overlapping]),
+                    decision,
+                    same_decision.some([at for at, is_overlapping in enumerate(is_busy) if is_overlapping]),
                     batch,
                 )
-                free = same_step.some([at for at, is_overlapping in enumerate(is_busy) if not is_overlapping])
+                free = same_decision.some([at for at, is_overlapping in enumerate(is_busy) if not is_overlapping])
             else:
-                free = same_step
+                free = same_decision
             if free:
-                _advance(step, free, batch)
-            _wait(profile, schedule, step, same_step, batch)
+                _advance(decision, free, batch)
+            _wait(profile, schedule, decision, same_decision, batch)
 
 
-def _steps(
+def _decisions(
     context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int, jobs: DueJobs
-) -> list[tuple[_Step | None, DueJobs]]:
-    """Groups the jobs that wait for `tick_ms` by what happens to them. A step of None means that they fire singly.
+) -> list[tuple[_TickDecision | None, DueJobs]]:
+    """Groups the jobs that wait for `tick_ms` by what happens to them. A decision of None means that they fire singly.
 
     There is more than one group only after a delay, when different jitter makes different ticks due for the jobs.
     """
@@ -284,26 +284,26 @@ def _steps(
     undelayed = _catch_up(timetable, tick_ms, context.now_ms + profile.early_ms)
     if not profile.jitter_ms or (undelayed is not None and not undelayed.passed):
         return [(undelayed, jobs)]
-    steps: dict[_Step | None, list[int]] = {}
+    decisions: dict[_TickDecision | None, list[int]] = {}
     for number, place in enumerate(jobs.places):
         jitter_ms = keys.due_ms_of(place) - tick_ms
-        steps.setdefault(_catch_up(timetable, tick_ms, context.now_ms - jitter_ms), []).append(number)
-    return [(step, jobs.some(numbers)) for step, numbers in steps.items()]
+        decisions.setdefault(_catch_up(timetable, tick_ms, context.now_ms - jitter_ms), []).append(number)
+    return [(decision, jobs.some(numbers)) for decision, numbers in decisions.items()]
 
 
-def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
-    """Returns the step that fires this tick on time.
+def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int) -> _TickDecision | None:
+    """Returns the decision that fires this tick on time.
 
     Returns None if the tick is missed or the next one is due too, and for jobs with jitter, whose due times differ.
     """
     if profile.jitter_ms or catch_up.is_missed(tick_ms, context.now_ms):
         return None
     next_ms = timetable.after(tick_ms)
-    return None if next_ms is not None and next_ms <= context.now_ms else _Step(tick_ms, next_ms, 0, 0)
+    return None if next_ms is not None and next_ms <= context.now_ms else _TickDecision(tick_ms, next_ms, 0, 0)
 
 
-def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None:
-    """Returns the step that fires the latest tick up to `until_ms`, and skips the earlier ones.
+def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _TickDecision | None:
+    """Returns the decision that fires the latest tick up to `until_ms`, and skips the earlier ones.
 
     Returns None if the precomputed ticks do not show which tick is the latest, or how many are skipped.
     """
@@ -311,7 +311,7 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
     next_ms = timetable.after(fire_ms)
     if (next_ms is None and timetable.is_cut_off(fire_ms, until_ms)) or not timetable.holds(tick_ms):
         return None
-    return _Step(fire_ms, next_ms, missed, before_ms if missed else 0)
+    return _TickDecision(fire_ms, next_ms, missed, before_ms if missed else 0)
 
 
 def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
@@ -327,42 +327,42 @@ def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
     busy = {execution_key for execution_key, execution_row in found if execution_row[_STATUS] not in IS_TERMINAL}
     if context.tracked:
         pairs = zip(jobs.keys, jobs.rows, strict=True)
-        busy.update([job_row[_LAST] for job_key, job_row in pairs if job_key in context.tracked])
+        busy.update([job_row[_LAST] for packed_job, job_row in pairs if packed_job in context.tracked])
     return frozenset(busy)
 
 
-def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
+def _advance(decision: _TickDecision, jobs: DueJobs, batch: Batch) -> None:
     """Adds an execution of each job to the batch, and moves the job's row to its next tick."""
-    tick = keys.pack_id(step.fire_ms)
+    tick = keys.pack_id(decision.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
-    state, following = _next_state(step)
+    state, following = _next_state(decision)
     batch.add(jobs, heads, state, following * len(jobs))
 
 
-def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJobs, batch: Batch) -> None:
+def _skip(context: ApplyContext, timetable: Timetable, decision: _TickDecision, jobs: DueJobs, batch: Batch) -> None:
     """Records the occurrence as skipped because the previous run is unfinished, and moves the jobs to the next tick."""
     reason = execution_pb2.SKIP_REASON_OVERLAP
-    for job_key in jobs.keys:
-        skipped.record(context, timetable, job_key, reason, step.fire_ms, step.fire_ms, 1)
-    state, following = _next_state(step)
-    batch.job_keys += jobs.keys
+    for packed_job in jobs.keys:
+        skipped.record(context, timetable, packed_job, reason, decision.fire_ms, decision.fire_ms, 1)
+    state, following = _next_state(decision)
+    batch.packed_jobs += jobs.keys
     batch.job_values += [state + job_row[_LAST] + following + job_row[_AFTER_TICK] for job_row in jobs.rows]
 
 
-def _next_state(step: _Step) -> tuple[bytes, bytes]:
-    """Returns the encoded `state` and `scheduled_for_ms` of a job's row after this step."""
-    if step.next_ms is None:
-        return _AWAITING_TICKS, keys.pack_id(step.fire_ms)
-    return _WAITING, keys.pack_id(step.next_ms)
+def _next_state(decision: _TickDecision) -> tuple[bytes, bytes]:
+    """Returns the encoded `state` and `scheduled_for_ms` of a job's row after this decision."""
+    if decision.next_ms is None:
+        return _AWAITING_TICKS, keys.pack_id(decision.fire_ms)
+    return _WAITING, keys.pack_id(decision.next_ms)
 
 
-def _wait(profile: Profile, schedule: Schedule, step: _Step, jobs: DueJobs, batch: Batch) -> None:
+def _wait(profile: Profile, schedule: Schedule, decision: _TickDecision, jobs: DueJobs, batch: Batch) -> None:
     """Adds the jobs to the due index at their next tick, or to the jobs awaiting ticks if that tick is unknown."""
-    if step.next_ms is None:
+    if decision.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
-        batch.awaiting_ticks_keys += [schedule_key + job_key for job_key in jobs.keys]
+        batch.awaiting_ticks_keys += [schedule_key + packed_job for packed_job in jobs.keys]
     else:
-        _wait_until(profile, [step.next_ms] * len(jobs), jobs, batch)
+        _wait_until(profile, [decision.next_ms] * len(jobs), jobs, batch)
 
 
 def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch: Batch) -> None:
@@ -385,8 +385,8 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         context.executions.earlier.put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
         context.ready.earlier.add_new(batch.executions[0].ids[0], batch.lanes)
-    if batch.job_keys:
-        job_table.put_heads(writer, batch.job_keys, batch.job_values)
+    if batch.packed_jobs:
+        job_table.put_heads(writer, batch.packed_jobs, batch.job_values)
         track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):

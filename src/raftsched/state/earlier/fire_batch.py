@@ -96,7 +96,7 @@ class Batch:
     # The packed fields that all new executions have in common, such as their fire time and their status.
     new_state: bytes
     executions: list[Group] = field(default_factory=list)
-    job_keys: list[bytes] = field(default_factory=list)
+    packed_jobs: list[bytes] = field(default_factory=list)
     job_values: list[bytes] = field(default_factory=list)
     # The recurring jobs that return to the due index, and their new due times.
     due_jobs: list[int] = field(default_factory=list)
@@ -104,9 +104,10 @@ class Batch:
     awaiting_ticks_keys: list[bytes] = field(default_factory=list)
     # The lane of each new execution.
     lanes: list[bytes] = field(default_factory=list)
-    # The jobs to pass to fire_singly.py after the batch is written, as (due key prefix, job key, job row).
+    # The jobs to pass to fire_singly.py after the batch is written, as (due key prefix, packed job id, job row).
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
-    # The jobs whose new executions need a start deadline, or an entry in the table of unfinished executions: job key ->
+    # The jobs whose new executions need a start deadline, or an entry in the table of unfinished executions:
+    # packed job id ->
     # (profile, scheduled time).
     needs_tracking: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
     _parts: list[_Part] = field(default_factory=list)
@@ -151,10 +152,10 @@ class Batch:
         """Assigns the next ids to the added jobs. `order` lists the jobs' positions in the order of their new ids."""
         parts, self._parts = self._parts, []
         first, count = self.next_execution, len(lanes)
-        job_keys, heads = _joined([part.jobs.keys for part in parts]), _joined([part.heads for part in parts])
+        packed_jobs, heads = _joined([part.jobs.keys for part in parts]), _joined([part.heads for part in parts])
         # Job rows are written in the order in which they were added, not in that of the new ids. Their keys are then
         # mostly consecutive, which saves B-tree searches.
-        self.job_keys += job_keys
+        self.packed_jobs += packed_jobs
         if order == range(count):
             executions = column_of(first, count)
         else:
@@ -162,8 +163,8 @@ class Batch:
             for execution, at in enumerate(order, first):
                 ids[at] = execution
             executions = id_columns.pack_ids(ids)
-            job_keys, heads, lanes = picked(job_keys, order), picked(heads, order), picked(lanes, order)
-        self.executions.append(form(first, b"".join(job_keys), heads, self.new_state))
+            packed_jobs, heads, lanes = picked(packed_jobs, order), picked(heads, order), picked(lanes, order)
+        self.executions.append(form(first, b"".join(packed_jobs), heads, self.new_state))
         self.lanes += lanes
         self.next_execution += count
         start = 0
@@ -202,13 +203,13 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
     """
     free, singly = [], []
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
-    for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
+    for at, (packed_job, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
         tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        if fire_singly.needs_decision(context, profile, job_key, tick_ms):
+        if fire_singly.needs_decision(context, profile, packed_job, tick_ms):
             singly.append(at)
         else:
             free.append(at)
-            batch.needs_tracking[job_key] = profile, tick_ms
+            batch.needs_tracking[packed_job] = profile, tick_ms
     batch.add_singly(jobs.some(singly))
     return jobs.some(free)
 
@@ -218,9 +219,9 @@ def track_new_executions(context: ApplyContext, batch: Batch) -> None:
 
     Each is done only if the job's settings require it.
     """
-    for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.needs_tracking else ():
-        if job_key in batch.needs_tracking:
-            (profile, tick_ms), execution_key = batch.needs_tracking[job_key], job_row[rows.JOB_LAST_EXECUTION]
+    for packed_job, job_row in zip(batch.packed_jobs, batch.job_values, strict=True) if batch.needs_tracking else ():
+        if packed_job in batch.needs_tracking:
+            (profile, tick_ms), execution_key = batch.needs_tracking[packed_job], job_row[rows.JOB_LAST_EXECUTION]
             if profile.tracks_unfinished:
-                unfinished.add(context, job_key, execution_key)
+                unfinished.add(context, packed_job, execution_key)
             start_deadline.watch(context, profile, execution_key, tick_ms, _OF_SCHEDULE)

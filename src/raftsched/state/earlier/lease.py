@@ -11,7 +11,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.results import Leased
 from raftsched.state.rules.executions import notes
-from raftsched.state.rules.executions.lease_blocks import NewBlock
+from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns
@@ -23,7 +23,7 @@ _LEASED = LEASE[_PENDING]
 
 
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
-    """Leases a block of executions. The result is empty if the session is not open or nothing is ready.
+    """Leases a lease block of executions. The result is empty if the session is not open or nothing is ready.
 
     It is also empty on every node but the proposer, which alone sends the block to the worker.
     """
@@ -49,7 +49,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     lease = id_columns.pack_ids((command.session, context.token, context.now_ms)) + _LEASED
     context.executions.earlier.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
     batch = groups.as_batch(taken)
-    block = NewBlock(command.session, context.token, slice(len(batch)))
+    block = NewLeaseBlock(command.session, context.token, slice(len(batch)))
     granted = grant(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))
     return granted[0] if granted else nothing(context, command.session)
 
@@ -71,7 +71,7 @@ def _take(
         # Not all executions fit, so their payloads are summed again in round-robin order of the tenants. Filling the
         # block in order of age would make the tenant with the newest executions wait until all others had none left.
         fitting = _count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
-        # The selection is repeated with the smaller size, so that every tenant gets its fair part of the block.
+        # The selection is repeated with the smaller size, so that every tenant gets its fair part of the lease block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
         selection.cut(_count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit))
         found = _fetch(context, selection.ids())

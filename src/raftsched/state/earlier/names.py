@@ -7,8 +7,8 @@ from raftsched.store.jobs.names import Name, NameWriter
 
 
 class NameWriterOfLevel1(NameWriter):
-    def put_many(self, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
-        self._writer.put_many(self._writer.tables.names, [keys.job_name(*name) for name in names], job_keys)
+    def put_many(self, names: Sequence[Name], packed_jobs: Sequence[bytes]) -> None:
+        self._writer.put_many(self._writer.tables.names, [keys.job_name(*name) for name in names], packed_jobs)
 
-    def put(self, namespace: str, name: str, job_key: bytes) -> None:
-        self._writer.put(self._writer.tables.names, keys.job_name(namespace, name), job_key)
+    def put(self, namespace: str, name: str, packed_job: bytes) -> None:
+        self._writer.put(self._writer.tables.names, keys.job_name(namespace, name), packed_job)

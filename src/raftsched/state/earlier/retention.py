@@ -57,7 +57,7 @@ class _Phase(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Step:
+class _Slice:
     """The outcome of scanning part of a table: the counts of rows, and the key to resume at (None at the end)."""
 
     scanned: int
@@ -76,18 +76,18 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     # ticks that have run.
     left = 0 if context.rewind.phase else limit - removed
     if defaults.age_ms and left > 0:
-        step = _remove_old(context, defaults, left)
-        removed += step.removed
-        left -= step.scanned if step.last else 0
+        work = _remove_old(context, defaults, left)
+        removed += work.removed
+        left -= work.scanned if work.last else 0
     phase, start = _position(context, meta_keys.META_RECLAIM, _Phase.EXECUTIONS)
     if phase == _Phase.EXECUTIONS and (start or left <= 0) and not context.rewind.phase:
         removed += _scan_other_tables(context, defaults, max(1, limit // _OTHER_TABLES_DIVISOR))
     while left > 0:
-        step = _SCANS[phase](context, defaults, start, left)
-        removed += step.removed
-        left -= step.scanned
-        if step.following is not None:
-            _save_position(context, meta_keys.META_RECLAIM, phase, step.following)
+        work = _SCANS[phase](context, defaults, start, left)
+        removed += work.removed
+        left -= work.scanned
+        if work.following is not None:
+            _save_position(context, meta_keys.META_RECLAIM, phase, work.following)
             return Reclaimed(removed, done=False)
         if phase == _Phase.JOBS:
             context.writer.delete(context.tables.meta, meta_keys.META_RECLAIM)
@@ -135,11 +135,11 @@ def _scan_other_tables(context: ApplyContext, defaults: Defaults, limit: int) ->
     age, the pass also scans recent executions, which may take days or never end.
     """
     phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
-    step = _SCANS[phase](context, defaults, start, limit)
-    if step.following is None:
+    work = _SCANS[phase](context, defaults, start, limit)
+    if work.following is None:
         phase = _Phase(phase + 1) if phase < _Phase.JOBS else _Phase.SKIPPED
-    _save_position(context, meta_keys.META_RECLAIM_ASIDE, phase, step.following or b"")
-    return step.removed
+    _save_position(context, meta_keys.META_RECLAIM_ASIDE, phase, work.following or b"")
+    return work.removed
 
 
 def _least_age_ms(context: ApplyContext, defaults: Defaults) -> int:
@@ -158,7 +158,7 @@ def _horizon_ms(context: ApplyContext, defaults: Defaults, now_ms: int) -> int:
 # --- executions ---
 
 
-def _remove_old(context: ApplyContext, defaults: Defaults, limit: int) -> _Step:
+def _remove_old(context: ApplyContext, defaults: Defaults, limit: int) -> _Slice:
     """Scans each execution once when it reaches the default retention age, from a stored position apart from the pass.
 
     This guarantees progress. If any retention is by number, or shorter than the default age, the pass also scans recent
@@ -166,20 +166,20 @@ def _remove_old(context: ApplyContext, defaults: Defaults, limit: int) -> _Step:
     """
     value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     start = value or keys.NO_EXECUTION
-    step = _remove_expired_executions(context, defaults, start, limit, context.now_ms - defaults.age_ms)
-    following = step.following or (keys.pack_id(keys.unpack_id(step.last) + 1) if step.last else start)
+    work = _remove_expired_executions(context, defaults, start, limit, context.now_ms - defaults.age_ms)
+    following = work.following or (keys.pack_id(keys.unpack_id(work.last) + 1) if work.last else start)
     if following != start:
         context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
-    return step
+    return work
 
 
-def _scan_executions(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Step:
+def _scan_executions(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Slice:
     return _remove_expired_executions(context, defaults, start, limit, _horizon_ms(context, defaults, context.now_ms))
 
 
 def _remove_expired_executions(
     context: ApplyContext, defaults: Defaults, start: bytes, limit: int, horizon_ms: int
-) -> _Step:
+) -> _Slice:
     """Scans up to `limit` executions from the key `start` on, and removes those that have expired.
 
     Ids ascend with firing time, so the scan ends at the first execution that fired after `horizon_ms`. A fired one-off
@@ -231,12 +231,12 @@ def _remove_expired_executions(
         remove_executions(context, list(gone), list(gone.values()))
         over = {}
         for execution_key, execution_row in gone.items():
-            job_key = execution_row[rows.EXECUTION_JOB]
-            job_row = jobs[job_key]
+            packed_job = execution_row[rows.EXECUTION_JOB]
+            job_row = jobs[packed_job]
             if is_closed(job_row) and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
-                over[job_key] = job_row
+                over[packed_job] = job_row
         remove_closed_jobs(context, over, gone)
-    return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
+    return _Slice(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
 
 
 def _is_expired(
@@ -315,7 +315,7 @@ def _saved_position(context: ApplyContext, passed: bytes, execution_key: bytes) 
 # --- skipped ranges and sessions ---
 
 
-def _scan_skipped(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Step:
+def _scan_skipped(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Slice:
     since: dict[bytes, int | None] = {}
     gone: list[bytes] = []
     scanned = 0
@@ -325,38 +325,38 @@ def _scan_skipped(context: ApplyContext, defaults: Defaults, start: bytes, limit
             if scanned == limit:
                 return _delete_skipped(context, scanned, gone, key)
             scanned += 1
-            job_key = key[: keys.ID_BYTES]
-            if job_key not in since:
-                since[job_key] = _skips_since_ms(context, defaults, job_key)
-            since_ms = since[job_key]
+            packed_job = key[: keys.ID_BYTES]
+            if packed_job not in since:
+                since[packed_job] = _skips_since_ms(context, defaults, packed_job)
+            since_ms = since[packed_job]
             if since_ms is None or rows.SkippedRow.unpack(value).last_scheduled_for_ms < since_ms:
                 gone.append(key)
     return _delete_skipped(context, scanned, gone, None)
 
 
-def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
+def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], following: bytes | None) -> _Slice:
     if gone:
         context.writer.delete_many(context.tables.skipped, gone)
-    return _Step(max(1, scanned), len(gone), following)
+    return _Slice(max(1, scanned), len(gone), following)
 
 
-def _skips_since_ms(context: ApplyContext, defaults: Defaults, job_key: bytes) -> int | None:
+def _skips_since_ms(context: ApplyContext, defaults: Defaults, packed_job: bytes) -> int | None:
     """Returns the cutoff for a job's ranges of skipped ticks: ranges that end before it are removed.
 
     Returns None if the job no longer exists, in which case all its ranges are removed. The cutoff is the start of the
     job's retention age or, if that is later, the scheduled time of the oldest of the N executions that the job keeps.
     From level 3 on, a recurring job with downstreams keeps its ranges for at least UPSTREAM_SKIPS_KEPT_MS.
     """
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         return None
-    since_ms = skips_since_ms(context, defaults, job_row, stored_cutoff(context, job_key))
-    if is_scheduled_upstream(context, job_key, job_row) and context.level >= levels.LEVEL_3:
+    since_ms = skips_since_ms(context, defaults, job_row, stored_cutoff(context, packed_job))
+    if is_scheduled_upstream(context, packed_job, job_row) and context.level >= levels.LEVEL_3:
         since_ms = min(since_ms, context.now_ms - UPSTREAM_SKIPS_KEPT_MS)
     return since_ms
 
 
-def _scan_sessions(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Step:
+def _scan_sessions(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Slice:
     gone: list[bytes] = []
     scanned = 0
     following = None
@@ -371,7 +371,7 @@ def _scan_sessions(context: ApplyContext, defaults: Defaults, start: bytes, limi
                 gone.append(key)
     if gone:
         context.writer.delete_many(context.tables.sessions, gone)
-    return _Step(max(1, scanned), len(gone), following)
+    return _Slice(max(1, scanned), len(gone), following)
 
 
 def _is_old_session(value: bytes, before_ms: int) -> bool:
@@ -382,7 +382,7 @@ def _is_old_session(value: bytes, before_ms: int) -> bool:
 # --- cancelled jobs without executions ---
 
 
-def _scan_jobs(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Step:
+def _scan_jobs(context: ApplyContext, defaults: Defaults, start: bytes, limit: int) -> _Slice:
     age_ms = _least_age_ms(context, defaults)
     found = _old_cancelled(context, context.now_ms - age_ms, start, limit + 1) if age_ms else []
     following = found.pop() if len(found) > limit else None
@@ -391,13 +391,13 @@ def _scan_jobs(context: ApplyContext, defaults: Defaults, start: bytes, limit: i
         _, time_ms, number, _ = keys.unpack_deadline(key)
         cancelled_ms[keys.pack_id(number)] = time_ms
     gone = {}
-    for job_key, job_row in job_table.get_many(context.writer, cancelled_ms):
+    for packed_job, job_row in job_table.get_many(context.writer, cancelled_ms):
         own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or defaults.age_ms
-        if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
-            gone[job_key] = job_row
+        if own_ms and cancelled_ms[packed_job] + own_ms <= context.now_ms:
+            gone[packed_job] = job_row
     if gone:
         remove_closed_jobs(context, gone, {})
-    return _Step(max(1, len(found)), len(gone), following)
+    return _Slice(max(1, len(found)), len(gone), following)
 
 
 def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: int) -> list[bytes]:

@@ -43,5 +43,5 @@ def _retire_steps(context: ApplyContext, operation: command_pb2.WorkflowOperatio
     writer, is_pruned = context.writer, get_declaration(context.writer, operation.declaration) is None
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(operation.declaration), keys.pack_id(operation.first))
-    for job_key, _ in job_table.get_many(writer, id_columns.pack_id_range(operation.first, operation.count)):
-        retired.set_flag(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)
+    for packed_job, _ in job_table.get_many(writer, id_columns.pack_id_range(operation.first, operation.count)):
+        retired.set_flag(context, packed_job, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)

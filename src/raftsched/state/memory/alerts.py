@@ -122,7 +122,7 @@ class AlertIndex:
         self.open: dict[int, Alert] = {}
         # The open cluster alarms, which belong to no rule, by their subject.
         self.alarms: dict[Subject, Alert] = {}
-        # The open alerts of rules, by job key and alert id. Summary alerts are under NO_JOB.
+        # The open alerts of rules, by packed job id and alert id. Summary alerts are under NO_JOB.
         self.by_job: dict[bytes, dict[int, Alert]] = {}
         # These count the changes, since the state was loaded, to the rules that time alone can trigger, and to the
         # queue of undelivered alerts. They are not replicated; the node compares them with earlier values to notice
@@ -191,10 +191,10 @@ class AlertIndex:
     def remove(self, alert: Alert) -> None:
         del self.open[alert.id]
         if rule := self.rule_of(alert):
-            job_key = keys.pack_id(alert.job_id)
-            del rule.open[alert.job_id], self.by_job[job_key][alert.id]
-            if not self.by_job[job_key]:
-                del self.by_job[job_key]
+            packed_job = keys.pack_id(alert.job_id)
+            del rule.open[alert.job_id], self.by_job[packed_job][alert.id]
+            if not self.by_job[packed_job]:
+                del self.by_job[packed_job]
         else:
             del self.alarms[alerts.subject_of(alert)]
 

@@ -51,34 +51,34 @@ class DependencyQueue:
         self._next += 1
         self._count([work], 1)
 
-    def add_excluded(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
+    def add_excluded(self, packed_job: bytes, first_ms: int, last_ms: int) -> None:
         """Queues the notification that a recurring job may have skipped the ticks from `first_ms` to `last_ms`.
 
         Each downstream passes such a notification on, so a job that depends on the skipping job along several paths
         would get it once for each path. A flag row therefore records that the item is queued, and a second call does
         nothing until work on the item begins. Nothing is queued for a job without downstreams.
         """
-        writer, flag = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
-        has_downstreams = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+        writer, flag = self._writer, keys.excluded_flag(packed_job, first_ms, last_ms)
+        has_downstreams = writer.get(writer.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
         if has_downstreams and writer.get(self._table, flag) is None:
             writer.put(self._table, flag, b"")
-            self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
+            self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(packed_job), first_ms, opens_ms=last_ms))
 
-    def is_end_pending(self, job_key: bytes, instance: bytes) -> bool:
+    def is_end_pending(self, packed_job: bytes, instance: bytes) -> bool:
         """Whether a NOTIFY item for the job's run at one scheduled time is still queued.
 
         `instance` is that time, packed.
         """
-        ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
+        ends, time_ms = self._ends_of(packed_job), keys.unpack_id(instance)
         return (time_ms, True) in ends or (time_ms, False) in ends
 
-    def pending_end_ticks(self, job_key: bytes) -> list[int]:
+    def pending_end_ticks(self, packed_job: bytes) -> list[int]:
         """Returns the scheduled times of the job's queued NOTIFY items that may create a downstream's instance."""
-        return [time_ms for time_ms, opens in self._ends_of(job_key) if opens]
+        return [time_ms for time_ms, opens in self._ends_of(packed_job) if opens]
 
-    def is_skip_pending(self, job_key: bytes, time_ms: int) -> bool:
+    def is_skip_pending(self, packed_job: bytes, time_ms: int) -> bool:
         """Whether the item that `add_excluded` queued for exactly this tick is still waiting."""
-        return self._writer.get(self._table, keys.excluded_flag(job_key, time_ms, time_ms)) is not None
+        return self._writer.get(self._table, keys.excluded_flag(packed_job, time_ms, time_ms)) is not None
 
     def begin_excluded(self, work: Work) -> None:
         """Clears the flag of an item from `add_excluded`. Call it when work on the item begins."""
@@ -130,11 +130,11 @@ class DependencyQueue:
         """
         self.has_edges = self._is_in_use()
 
-    def _ends_of(self, job_key: bytes) -> Collection[tuple[int, bool]]:
+    def _ends_of(self, packed_job: bytes) -> Collection[tuple[int, bool]]:
         if self._ends is None and not self.is_empty:
             self._ends = {}
             self._count(queued_dependency_work(self._writer), 1)
-        return self._ends.get(keys.unpack_id(job_key), ()) if self._ends else ()
+        return self._ends.get(keys.unpack_id(packed_job), ()) if self._ends else ()
 
     def _count(self, items: Iterable[Work], change: int) -> None:
         if self._ends is None:

@@ -33,7 +33,7 @@ class Change:
     def __init__(self, event_type: int, source: Source, skip_reason: int = 0, alert: bytes = b"") -> None:
         self.type, self.source, self.skip_reason, self.alert = event_type, source, skip_reason, alert
         # The changed jobs. Empty for events of executions.
-        self.job_keys: list[bytes] = []
+        self.packed_jobs: list[bytes] = []
         # The changed executions, with their rows from after the change.
         self.execution_keys: list[bytes] = []
         self.execution_rows: list[bytes] = []
@@ -51,8 +51,8 @@ class Change:
         return [self]
 
     def section(self) -> Section | MixedSection:
-        if self.job_keys or self.alert:
-            return Section(self.type, self.source, b"".join(self.job_keys), b"", self.skip_reason, self.alert)
+        if self.packed_jobs or self.alert:
+            return Section(self.type, self.source, b"".join(self.packed_jobs), b"", self.skip_reason, self.alert)
         batch = self.executions
         return Section(self.type, self.source, batch.records["job"].tobytes(), feed_rows.pack_ranges(batch.ids))
 
@@ -124,27 +124,27 @@ class Feed:
         change.execution_keys.append(execution_key)
         change.execution_rows.append(execution_row)
 
-    def job(self, event_type: int, job_key: bytes, job_row: bytes, skip_reason: int = 0) -> None:
+    def job(self, event_type: int, packed_job: bytes, job_row: bytes, skip_reason: int = 0) -> None:
         source = self._catalog.profile(job_row[rows.JOB_PROFILE]).source
-        self._change(event_type, source, skip_reason).job_keys.append(job_key)
+        self._change(event_type, source, skip_reason).packed_jobs.append(packed_job)
 
-    def jobs(self, event_type: int, job_keys: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
+    def jobs(self, event_type: int, packed_jobs: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
         groups: defaultdict[Source, list[bytes]] = defaultdict(list)
         profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
         profiles = self._catalog.columns(profile_ids).settings()
-        for profile, job_key in zip(profiles, job_keys, strict=True):
-            groups[profile.source].append(job_key)
+        for profile, packed_job in zip(profiles, packed_jobs, strict=True):
+            groups[profile.source].append(packed_job)
         for source, group in groups.items():
-            self._change(event_type, source).job_keys += group
+            self._change(event_type, source).packed_jobs += group
 
-    def skipped(self, job_key: bytes, reason: int) -> None:
-        if job_row := job_table.get(self._writer, job_key):
-            self.job(event_pb2.EVENT_TYPE_JOB_SKIPPED, job_key, job_row, reason)
+    def skipped(self, packed_job: bytes, reason: int) -> None:
+        if job_row := job_table.get(self._writer, packed_job):
+            self.job(event_pb2.EVENT_TYPE_JOB_SKIPPED, packed_job, job_row, reason)
 
     def alert(self, event_type: int, alert: alert_pb2.Alert) -> None:
         source = Source(alert.namespace, alert.queue, alert.handler)
         change = Change(event_type, source, alert=alert.SerializeToString())
-        change.job_keys = [keys.pack_id(alert.job_id)] if alert.job_id else []
+        change.packed_jobs = [keys.pack_id(alert.job_id)] if alert.job_id else []
         self.changes.append(change)
 
     def _change(self, event_type: int, source: Source, skip_reason: int = 0) -> Change:

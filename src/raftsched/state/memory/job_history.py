@@ -10,7 +10,7 @@ from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 
-def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Iterator[tuple[int, rows.ExecutionRow]]:
+def newest_first(reads: Reads, packed_job: bytes, newest: int, limit: int) -> Iterator[tuple[int, rows.ExecutionRow]]:
     """Yields the ids and rows of up to `limit` executions from `newest` back, skipping those that retention removed."""
     executions = ExecutionReader(reads)
     number = newest
@@ -23,7 +23,7 @@ def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Itera
             yield number, execution
             number = execution.previous
         else:
-            number = keys.unpack_id(beyond_gap(reads, job_key, execution_key))
+            number = keys.unpack_id(beyond_gap(reads, packed_job, execution_key))
 
 
 def is_fresh_success(execution: rows.ExecutionRow) -> bool:

@@ -2,24 +2,24 @@
 
 They are not replicated. No decision reads them, and a restart resets them. The node exports the counters and histograms
 as metrics. It periodically proposes the timings as a command, which adds them to each queue's replicated statistics by
-*step*, a bucket of ten minutes (store/queues/history_rows.py).
+*bucket* of ten minutes (store/queues/history_rows.py).
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
 
 from raftsched.model.meters import Meter
-from raftsched.store.queues.history_rows import STEP_MS, Figures
+from raftsched.store.queues.history_rows import BUCKET_MS, Figures
 
 
 class _Measurements:
-    """Keeps [count, sum, maximum] of the measurements, by (number of the ten-minute step, queue)."""
+    """Keeps [count, sum, maximum] of the measurements, by (number of the ten-minute bucket, queue)."""
 
     def __init__(self) -> None:
         self.found: defaultdict[tuple[int, str], list[int]] = defaultdict(lambda: [0, 0, 0])
 
     def observe(self, queue: str, now_ms: int, sorted_ms: Sequence[int]) -> None:
-        summary = self.found[now_ms // STEP_MS, queue]
+        summary = self.found[now_ms // BUCKET_MS, queue]
         summary[0] += len(sorted_ms)
         summary[1] += sum(sorted_ms)
         summary[2] = max(summary[2], sorted_ms[-1])
@@ -35,14 +35,14 @@ class Timings:
         return bool(self.waits.found or self.durations.found)
 
     def take(self) -> dict[int, dict[str, Figures]]:
-        """Returns the figures by the start time of their step and by queue, and resets them."""
+        """Returns the figures by the start time of their bucket and by queue, and resets them."""
         waits, durations = self.waits.found, self.durations.found
         self.waits, self.durations = _Measurements(), _Measurements()
-        steps: dict[int, dict[str, Figures]] = {}
+        buckets: dict[int, dict[str, Figures]] = {}
         for place in waits | durations:
             number, queue = place
-            steps.setdefault(number * STEP_MS, {})[queue] = Figures(0, 0, *waits[place], *durations[place])
-        return steps
+            buckets.setdefault(number * BUCKET_MS, {})[queue] = Figures(0, 0, *waits[place], *durations[place])
+        return buckets
 
 
 class JobMetrics:

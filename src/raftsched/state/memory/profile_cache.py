@@ -26,7 +26,7 @@ CACHED_TENANTS = 100_000
 # The cache of columns has a slot of 20 bytes for each stored profile, within these bounds.
 FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
-_IN_KIND = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
+_WORKER_SETTINGS = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
 
 
@@ -141,14 +141,14 @@ class ProfileCache:
         older = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
         return np.concatenate((np.array(older, PROFILE_COLUMNS), records))
 
-    def kinds(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
+    def worker_settings(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
         """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""
         columns = self.columns(profile_ids)
         settings, tenants = columns["settings"].tolist(), columns["tenant"].tolist()
         for tenant in set(tenants).difference(self._tenant_names):
             self._tenant_names[tenant] = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
-        kinds = {number: _kind_without_tenant(self._settings.decoded[number].serialized) for number in set(settings)}
-        return [*map(kinds.__getitem__, settings)], [*map(self._tenant_names.__getitem__, tenants)]
+        encoded = {number: _encode_for_worker(self._settings.decoded[number].serialized) for number in set(settings)}
+        return [*map(encoded.__getitem__, settings)], [*map(self._tenant_names.__getitem__, tenants)]
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.
@@ -165,6 +165,6 @@ class ProfileCache:
 
 
 @lru_cache(maxsize=2_048)
-def _kind_without_tenant(serialized: bytes) -> bytes:
+def _encode_for_worker(serialized: bytes) -> bytes:
     message = command_pb2.Profile.FromString(serialized)
-    return worker_pb2.JobKind(**{name: getattr(message, name) for name in _IN_KIND}).SerializeToString()
+    return worker_pb2.JobKind(**{name: getattr(message, name) for name in _WORKER_SETTINGS}).SerializeToString()

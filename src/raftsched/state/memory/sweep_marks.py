@@ -1,6 +1,6 @@
 """The marks of the mark-and-sweep collection that removes unused profiles, schedules and names.
 
-state/commands/sweep.py runs the sweep in bounded steps. An id is marked once it is found in use.
+state/commands/sweep.py runs the sweep in bounded slices. An id is marked once it is found in use.
 """
 
 from collections import Counter

@@ -473,18 +473,18 @@ class Timetable:
             number = (self.number(following_ms) or latest_number) - 1
         return latest_ms, before_ms, latest_number - number
 
-    def back(self, tick_ms: int, steps: int) -> int:
-        """Returns the tick `steps` before `tick_ms`, which must be stored if it is a cron tick.
+    def back(self, tick_ms: int, count: int) -> int:
+        """Returns the tick that is `count` ticks before `tick_ms`, which must be stored if it is a cron tick.
 
         If the table lacks some of the ticks in between, it returns the earliest tick after the missing ones.
         """
         if self._every_ms:
-            return tick_ms - steps * self._every_ms
-        if (tick_ms, steps) not in self._back:
+            return tick_ms - count * self._every_ms
+        if (tick_ms, count) not in self._back:
             cursor = self._cursor
             cursor.set_key(keys.tick(self._schedule, tick_ms))
             number = keys.unpack_id(cursor.value())
-            found = list(islice(cursor.iterprev(values=False), steps + 1))
+            found = list(islice(cursor.iterprev(values=False), count + 1))
 
             def is_beyond(at: int) -> bool:
                 """Whether this row belongs to another schedule, or lies before a gap.
@@ -495,9 +495,9 @@ class Timetable:
                 return keys.unpack_tick(found[at])[0] != self._schedule or keys.unpack_id(cursor.value()) != number - at
 
             first = bisect_left(range(len(found)), True, key=is_beyond) - 1
-            self._back[tick_ms, steps] = keys.unpack_tick(found[first])[1]
+            self._back[tick_ms, count] = keys.unpack_tick(found[first])[1]
             self._tables.charge_reads(len(found))
-        return self._back[tick_ms, steps]
+        return self._back[tick_ms, count]
 
     def before(self, tick_ms: int) -> int | None:
         """Returns the last stored cron tick before `tick_ms`, or None."""

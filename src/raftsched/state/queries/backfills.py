@@ -40,10 +40,10 @@ def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit
 
 
 def _newest_first(view: View, job: int, before: int) -> Iterator[BackfillRecord]:
-    job_key = keys.pack_id(job)
+    packed_job = keys.pack_id(job)
     cursor = view.cursor(view.tables.backfills)
-    found = cursor.prev() if cursor.set_range(of_job(job_key, before)) else cursor.last()
-    while found and cursor.key().startswith(of_job(job_key)[: -keys.ID_BYTES]):
+    found = cursor.prev() if cursor.set_range(of_job(packed_job, before)) else cursor.last()
+    while found and cursor.key().startswith(of_job(packed_job)[: -keys.ID_BYTES]):
         record = get_backfill(view, id_of(cursor.key()))
         if record is None:
             raise StoreCorrupt(f"backfill {id_of(cursor.key())} of job {job} is missing")
@@ -81,14 +81,14 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
     firing time of the oldest execution read (MAX_MS if none was), plus the time by which jitter fires the job early.
     Otherwise the cutoff is 0.
     """
-    execution_key, job_key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
-    ran = set(queued_ms(view, job_key))
+    execution_key, packed_job = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
+    ran = set(queued_ms(view, packed_job))
     fired_ms = keys.MAX_MS
     for _ in range(limit):
         if execution_key == keys.NO_EXECUTION or fired_ms + JITTER_MAX_MS < start_ms:
             break
         execution_row = ExecutionReader(view).get(execution_key)
-        if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] != packed_job:
             return ran, fired_ms + _early_by(job)
         fired_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
         ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))

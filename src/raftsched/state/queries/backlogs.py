@@ -14,14 +14,14 @@ from raftsched.state.queries.jobs import get_profile, lane_of
 from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Records
-from raftsched.store.due import reading, spans
+from raftsched.store.due import ranges, reading
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_heads, job_table, profile_rows
 
-# No further shard is read after this many spans. Jobs with consecutive ids and the same due time share a span, so two
-# million such jobs need fewer spans than this.
-MAX_SPANS = 40_000
-# The budget for each of the two samples in `_UnfiredEstimate`, in roughly microseconds. A job costs 1, and a span
+# No further shard is read after this many ranges. Jobs with consecutive ids and the same due time share a range, so two
+# million such jobs need fewer ranges than this.
+MAX_RANGES = 40_000
+# The budget for each of the two samples in `_UnfiredEstimate`, in roughly microseconds. A job costs 1, and a range
 # costs _ROW_WORK.
 SAMPLE_WORK = 15_000
 _ROW_WORK = 3
@@ -94,12 +94,12 @@ def unfired_lanes(view: View, queues: Collection[str], now_ms: int) -> Iterator[
             yield lane_of(view, profile), round(jobs)
 
 
-def due_spans(view: View, now_ms: int) -> tuple[Records, int]:
-    """Returns the due spans and the number of shards read. Stops after the shard in which MAX_SPANS is reached."""
+def due_ranges(view: View, now_ms: int) -> tuple[Records, int]:
+    """Returns the due ranges and the number of shards read. Stops after the shard in which MAX_RANGES is reached."""
     found: list[Records] = []
-    while len(found) < keys.SHARDS and sum(map(len, found)) < MAX_SPANS:
-        found.append(reading.spans_until(view, SHARD_ORDER[len(found)], now_ms))
-    return np.frombuffer(b"".join(one.tobytes() for one in found), spans.SPAN), len(found)
+    while len(found) < keys.SHARDS and sum(map(len, found)) < MAX_RANGES:
+        found.append(reading.ranges_until(view, SHARD_ORDER[len(found)], now_ms))
+    return np.frombuffer(b"".join(one.tobytes() for one in found), ranges.DUE_RANGE), len(found)
 
 
 class _UnfiredEstimate:
@@ -111,11 +111,11 @@ class _UnfiredEstimate:
         # The same jobs as `unfired`, by the key of their profile.
         self.by_profile: dict[bytes, float] = {}
         self.since_ms: dict[str, int] = {}
-        found, shards = due_spans(view, now_ms)
+        found, shards = due_ranges(view, now_ms)
         self.work = len(found) // 2
         sizes = arrays.ints(found["size"])
-        # Full and shorter spans are sampled separately. A queue with few due jobs rarely fills a span, so the many
-        # full spans of another queue's backlog cannot crowd it out of the sample.
+        # Full and shorter ranges are sampled separately. A queue with few due jobs rarely fills a range, so the many
+        # full ranges of another queue's backlog cannot crowd it out of the sample.
         for is_full in (True, False):
             (places,) = ((sizes == keys.ADJACENT_IDS) == is_full).nonzero()
             if total := int(sizes[places].sum()):
@@ -124,7 +124,7 @@ class _UnfiredEstimate:
                 self._add(found.take(sample), weight)
 
     def _add(self, sample: Records, weight: float) -> None:
-        entries = spans.unpack(sample)
+        entries = ranges.unpack(sample)
         profiles = job_heads.profiles_of(self._view, entries.jobs)
         # The job may be missing, because a deleted job's retry can still be in the due index.
         entries, profiles = entries.at(profiles != 0), profiles[profiles != 0]
@@ -139,7 +139,7 @@ class _UnfiredEstimate:
             self.unfired[name] = self.unfired.get(name, 0) + len(positions) * weight
             self.since_ms[name] = min(self._since_ms(entries.at(positions)), self.since_ms.get(name, keys.MAX_MS))
 
-    def _since_ms(self, entries: spans.Entries) -> int:
+    def _since_ms(self, entries: ranges.Entries) -> int:
         """Returns when the longest wait began. A job that was created with a past time waits since its creation."""
         entries = entries.at(np.lexsort((entries.jobs, entries.due_ms)))
         # Ids ascend with the time of creation, so no job waits longer than one with a lower id that is due earlier.

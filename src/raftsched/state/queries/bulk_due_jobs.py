@@ -10,11 +10,11 @@ from collections.abc import Iterator
 
 from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
-from raftsched.state.queries.backlogs import due_spans
+from raftsched.state.queries.backlogs import due_ranges
 from raftsched.state.queries.jobs import get_profile, jitter_of, last_execution_row
 from raftsched.state.queries.search import jobs
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, ExecutionMatcher
-from raftsched.state.queries.search.steps import Step
+from raftsched.state.queries.search.progress import Progress
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, job_pb2
@@ -30,7 +30,7 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
         return None
     if wanted.states and int(ExecutionState.PENDING) not in wanted.states:
         return None
-    found, shards = due_spans(view, due_ms)
+    found, shards = due_ranges(view, due_ms)
     first, last = 1, view.state().jobs
     if shards == keys.SHARDS:
         ids = found["job"][found["execution"] == 0].tolist()
@@ -43,10 +43,10 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
     return due if first <= last else None
 
 
-def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> Iterator[Step[int]]:
+def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> Iterator[Progress[int]]:
     """Scans for matching jobs that are still due, or that have fired since the preview and are unfinished.
 
-    A step's position is the newest job id that has yet to be scanned.
+    A progress report's position is the newest job id that has yet to be scanned.
     """
     wanted, due = action.executions, action.due_jobs
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
@@ -58,17 +58,17 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
         if job < max(1, due.first_job_id):
             return
         if job_row is None or (matcher.jobs is not None and job not in matcher.jobs):
-            yield Step(job, cost)
+            yield Progress(job, cost)
         elif matcher.is_timed and not _is_in_time(view, matcher, job, job_row):
-            yield Step(job, cost + 2 * LOOKUP_COST)
+            yield Progress(job, cost + 2 * LOOKUP_COST)
         elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _has_unfinished_execution(
             view, job_row
         ):
-            yield Step(job, cost + DECODE_COST, found)
+            yield Progress(job, cost + DECODE_COST, found)
         else:
             waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
             is_due = waits and _due_ms(view, job, job_row) <= due_ms
-            yield Step(job, cost + 1 + waits * 2 * LOOKUP_COST, found if is_due else None)
+            yield Progress(job, cost + 1 + waits * 2 * LOOKUP_COST, found if is_due else None)
 
 
 def _is_in_time(view: View, matcher: ExecutionMatcher, job: int, job_row: bytes) -> bool:

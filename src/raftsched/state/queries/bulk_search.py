@@ -1,7 +1,7 @@
 """Finds the items of a bulk action: the jobs or executions that match its filter and that the action can change.
 
-The leader calls `find_items` and proposes the items in BulkStep commands (commands/bulk.py). Costs are in roughly
-microseconds; see search/steps.py.
+The leader calls `find_items` and proposes the items in BulkSlice commands (commands/bulk.py). Costs are in roughly
+microseconds; see search/progress.py.
 """
 
 import copy
@@ -20,7 +20,7 @@ from raftsched.state.queries.children import parent_of
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher, JobMatcher
-from raftsched.state.queries.search.steps import Step, take
+from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.families import Family
@@ -49,21 +49,23 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
 }
 # Cancelling or deleting a job whose runs may overlap reads up to a thousand of its executions. This extra cost keeps
-# the number of such jobs in one BulkStep small.
+# the number of such jobs in one BulkSlice small.
 _HISTORY_COST = 2_000
 # The cost of starting a scan, and the factor by which the id windows of `_oldest_first` grow.
 _WINDOW_COST = 200
 _WINDOW_GROWTH = 4
 
 
-def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
-    """Scans for the action's items from `newest_id` down. A step's position is the newest id yet to be scanned."""
+def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
+    """Scans for the action's items from `newest_id` down. A position is the newest id yet to be scanned."""
     scan = _matches(view, action, newest_id)
     is_cancel = action.kind in (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS)
     return _without_descendants(view, action, scan) if is_cancel and view.cursor(view.tables.families).first() else scan
 
 
-def _without_descendants(view: View, action: bulk_pb2.BulkAction, scan: Iterator[Step[int]]) -> Iterator[Step[int]]:
+def _without_descendants(
+    view: View, action: bulk_pb2.BulkAction, scan: Iterator[Progress[int]]
+) -> Iterator[Progress[int]]:
     """Omits the items that the cancel of another item, their ancestor, will reach.
 
     Cancelling them first would end their parent's wait, and so start its next stage.
@@ -75,26 +77,26 @@ def _without_descendants(view: View, action: bulk_pb2.BulkAction, scan: Iterator
     def covers(family: Family | None) -> bool:
         if family is None:
             return False
-        execution_row, job_key = reader.get(keys.pack_id(family.execution)), keys.pack_id(family.job)
-        job_row = job_table.get(view, job_key)
+        execution_row, packed_job = reader.get(keys.pack_id(family.execution)), keys.pack_id(family.job)
+        job_row = job_table.get(view, packed_job)
         if not execution_row or not job_row or execution_row[rows.EXECUTION_STATUS] in TERMINAL:
             is_item = False
         elif on_executions:
             is_in_range = not action.HasField("newest_id") or family.execution <= action.newest_id
             is_item = is_in_range and execution_matcher.matches(family.execution, execution_row)
         else:
-            is_item = derived_state(view, job_row) in STATES[action.kind] and job_matcher.matches(job_key, job_row)
+            is_item = derived_state(view, job_row) in STATES[action.kind] and job_matcher.matches(packed_job, job_row)
         return is_item or covers(parent_of(view, family.job))
 
-    for step in scan:
-        item, row = step.found or (0, b"")
+    for progress in scan:
+        item, row = progress.found or (0, b"")
         if item and covers(parent_of(view, rows.number_at(row, rows.EXECUTION_JOB) if on_executions else item)):
-            yield Step(item - 1, step.cost + 2 * LOOKUP_COST)
+            yield Progress(item - 1, progress.cost + 2 * LOOKUP_COST)
         else:
-            yield step
+            yield progress
 
 
-def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
+def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
     states = STATES[action.kind]
     if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
         states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}
@@ -111,9 +113,9 @@ def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterato
             is_taken, read = _applies_to_completed(view, action.kind, job, job_row)
             cost += read * LOOKUP_COST
         if is_taken:
-            yield Step(job, cost + LOOKUP_COST, found)
+            yield Progress(job, cost + LOOKUP_COST, found)
         else:
-            yield Step(job - 1, cost + LOOKUP_COST)
+            yield Progress(job - 1, cost + LOOKUP_COST)
 
 
 def _applies_to_completed(view: View, kind: int, job: int, job_row: bytes) -> tuple[bool, int]:
@@ -139,13 +141,13 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     Like CancelJob, it reads only the newest execution, or up to HISTORY_SEARCH_MAX if older ones may be unfinished.
     From level 4 on, both assume that a longer history has an unfinished execution.
     """
-    job_key = keys.pack_id(job)
-    if any(with_prefix(view, view.tables.unfinished, job_key)) or _has_pending_runs(view, job):
+    packed_job = keys.pack_id(job)
+    if any(with_prefix(view, view.tables.unfinished, packed_job)) or _has_pending_runs(view, job):
         return True, 0
     profile = get_profile(view, job_row[rows.JOB_PROFILE])
     # With an overlap limit, the table `unfinished` lists all unfinished executions.
     overlaps = profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not profile.overlap_limit
-    is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None
+    is_searched = overlaps or view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_UNSEARCHED)) is not None
     links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
     read, may_have_older = 0, is_searched and level_of(view) >= levels.LEVEL_4
     for read, (_, execution_row, previous) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
@@ -172,20 +174,20 @@ def find_items(
         return dict(page.items), due_job_rank(action, page.next or action.due_jobs.first_job_id - 1) - 1
     scan = newest_first(view, action, action.newest_id - passed)
     if action.kind in ENDS_JOBS:
-        scan = (_with_history(view, step) for step in scan)
+        scan = (_with_history(view, progress) for progress in scan)
     page = take(scan, limit=limit, max_cost=max_cost)
     return dict(page.items), action.newest_id - (page.next or 0)
 
 
-def _with_history(view: View, step: Step[int]) -> Step[int]:
-    """Adds _HISTORY_COST to the step if ending its job requires a search of the job's executions."""
-    _, job_row = step.found or (0, None)
+def _with_history(view: View, progress: Progress[int]) -> Progress[int]:
+    """Adds _HISTORY_COST to the progress report if ending its job requires a search of the job's executions."""
+    _, job_row = progress.found or (0, None)
     if job_row is None or not rows.number_at(job_row, rows.JOB_LAST_EXECUTION):
-        return step
+        return progress
     profile = get_profile(view, job_row[rows.JOB_PROFILE])
     recurs = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or profile.dependency_rule
     is_searched = recurs and profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW
-    return step._replace(cost=step.cost + _HISTORY_COST) if is_searched else step
+    return progress._replace(cost=progress.cost + _HISTORY_COST) if is_searched else progress
 
 
 def _oldest_first(
@@ -211,5 +213,5 @@ def _oldest_first(
     return items, passed
 
 
-def _window(view: View, action: bulk_pb2.BulkAction, after_id: int, newest_id: int) -> Iterator[Step[int]]:
-    return takewhile(lambda step: step.position > after_id, newest_first(view, action, newest_id))
+def _window(view: View, action: bulk_pb2.BulkAction, after_id: int, newest_id: int) -> Iterator[Progress[int]]:
+    return takewhile(lambda progress: progress.position > after_id, newest_first(view, action, newest_id))

@@ -53,10 +53,10 @@ def trace_to_inherit(view: View, execution: int, row: rows.ExecutionRow) -> str:
     It comes from the call that triggered the execution, or else from the call that created its one-off job. The call
     that created a recurring job is not used, because its trace would grow forever.
     """
-    job_key = keys.pack_id(row.job)
+    packed_job = keys.pack_id(row.job)
     trace = view.get(view.tables.traces, OF_EXECUTION + keys.pack_id(execution))
-    if trace is None and (job_row := job_table.get(view, job_key)) and not is_recurring(view, job_key, job_row):
-        trace = view.get(view.tables.traces, OF_JOB + job_key)
+    if trace is None and (job_row := job_table.get(view, packed_job)) and not is_recurring(view, packed_job, job_row):
+        trace = view.get(view.tables.traces, OF_JOB + packed_job)
     return trace.decode() if trace else ""
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.search.executions import chain, newest_first
-from raftsched.state.queries.search.steps import Found, take
+from raftsched.state.queries.search.progress import Found, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
@@ -104,16 +104,16 @@ def streak_of(view: View, job: FailingJob) -> Streak:
 
 
 def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob | None:
-    job_key, (execution, execution_row) = keys.pack_id(job), failed
-    job_row = job_table.get(view, job_key)
+    packed_job, (execution, execution_row) = keys.pack_id(job), failed
+    job_row = job_table.get(view, packed_job)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    recurs, is_dead = is_recurring(view, job_key, job_row), _is_dead(execution_row)
+    recurs, is_dead = is_recurring(view, packed_job, job_row), _is_dead(execution_row)
     if is_dead and not recurs and change_ms(execution_row) < now_ms - DAY_MS:
         return None
     if is_dead and _has_recovered(view, job, job_row, execution):
         return None
-    workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")
+    workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)) or b"")
     return FailingJob(job, failed, recurs, workflow, _began_ms(execution_row), is_dead)
 
 

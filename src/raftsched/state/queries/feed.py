@@ -51,7 +51,9 @@ def with_successors(view: View, wanted: FeedFilter) -> FeedFilter:
     """
     namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
     for name in wanted.names:
-        if (job_key := job_names.current_job(view, namespace, name)) and keys.unpack_id(job_key) not in wanted.jobs:
+        if (packed_job := job_names.current_job(view, namespace, name)) and keys.unpack_id(
+            packed_job
+        ) not in wanted.jobs:
             joining |= jobs_of_name(view, namespace, name)
     return replace(wanted, jobs=wanted.jobs | joining) if joining else wanted
 

@@ -83,10 +83,10 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
     A job that is due at once may be created and fired in one entry. The response to the create still shows it as
     waiting.
     """
-    job_key = keys.pack_id(job)
-    if (job_row := job_table.get(view, job_key)) is None:
+    packed_job = keys.pack_id(job)
+    if (job_row := job_table.get(view, packed_job)) is None:
         return None
-    if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, job_key) is None:
+    if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, packed_job) is None:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, last_execution=keys.NO_EXECUTION)
     return job_record(view, job, job_row)
 
@@ -94,8 +94,8 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
 def get_one_offs_as_created(view: View, requests: Mapping[int, command_pb2.CreateRequest]) -> dict[int, JobRecord]:
     """Like `get_job_as_created` for one-offs without job keys, by id. Their requests save all reads but one."""
     records = {}
-    for job_key, job_row in job_table.get_many(view, map(keys.pack_id, requests)):
-        row, request = rows.JobRow.unpack(job_row), requests[job := keys.unpack_id(job_key)]
+    for packed_job, job_row in job_table.get_many(view, map(keys.pack_id, requests)):
+        row, request = rows.JobRow.unpack(job_row), requests[job := keys.unpack_id(packed_job)]
         row.state, row.last_execution, payload = rows.JOB_WAITING, 0, request.job.payload
         profile, etag = command_pb2.Profile.FromString(request.profile), etag_of(job_row, payload, 0)
         records[job] = JobRecord(job, row, job_pb2.JOB_STATE_SCHEDULED, profile, None, payload, etag=etag)
@@ -114,8 +114,8 @@ def waiting_job_of_key(view: View, namespace: str, handler: str, key: str) -> in
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """Returns the newest job that took this name, in whatever state it is; None if there is none."""
-    job_key = job_names.current_job(view, namespace, name)
-    return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
+    packed_job = job_names.current_job(view, namespace, name)
+    return get_job(view, keys.unpack_id(packed_job)) if packed_job is not None else None
 
 
 def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:

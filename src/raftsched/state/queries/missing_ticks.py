@@ -48,8 +48,8 @@ def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
 
 def _recurring(view: View, jobs: Iterable[int]) -> list[tuple[int, rows.JobRow]]:
     return [
-        (keys.unpack_id(job_key), rows.JobRow.unpack(job_row))
-        for job_key, job_row in job_table.get_many(view, [keys.pack_id(job) for job in jobs])
+        (keys.unpack_id(packed_job), rows.JobRow.unpack(job_row))
+        for packed_job, job_row in job_table.get_many(view, [keys.pack_id(job) for job in jobs])
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in _LIVE
     ]
 

@@ -26,7 +26,7 @@ from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.search.executions import chain
-from raftsched.state.queries.search.steps import Found
+from raftsched.state.queries.search.progress import Found
 from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
@@ -110,9 +110,9 @@ _Found = tuple[int, int, bytes]
 class _OccurrenceScan:
     """Merges the four sources of a job's occurrences, from newest to oldest, and tracks where the next page starts."""
 
-    def __init__(self, view: View, job_key: bytes, start_ms: int, position: OccurrencePosition) -> None:
+    def __init__(self, view: View, packed_job: bytes, start_ms: int, position: OccurrencePosition) -> None:
         self._view = view
-        self._job_key = job_key
+        self._packed_job = packed_job
         self._start_ms = start_ms
         self._before_ms = position.before_ms
         # The newest execution of the chain that has not been returned yet. The next page starts there.
@@ -155,10 +155,10 @@ class _OccurrenceScan:
             execution_row = ExecutionReader(self._view).get(keys.pack_id(execution))
             self.examined += 1
             if execution_row is None:
-                execution = keys.unpack_id(beyond_gap(self._view, self._job_key, keys.pack_id(execution)))
+                execution = keys.unpack_id(beyond_gap(self._view, self._packed_job, keys.pack_id(execution)))
                 continue
             # The position comes from a client's page token, so it may name an execution of another job.
-            if execution_row[rows.EXECUTION_JOB] != self._job_key:
+            if execution_row[rows.EXECUTION_JOB] != self._packed_job:
                 return
             previous = keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
             if (
@@ -184,7 +184,7 @@ class _OccurrenceScan:
         Such an execution is listed from the out-of-order index.
         """
         key = keys.extra_out_of_order(
-            self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution)
+            self._packed_job, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution)
         )
         return self._view.get(self._view.tables.extras, key) is not None
 
@@ -196,7 +196,7 @@ class _OccurrenceScan:
             self.chain_from = previous
 
     def _out_of_order(self) -> Iterator[tuple[int, int, int, bytes]]:
-        prefix = keys.extra(self._job_key, keys.EXTRA_OUT_OF_ORDER)
+        prefix = keys.extra(self._packed_job, keys.EXTRA_OUT_OF_ORDER)
         cursor = self._view.cursor(self._view.tables.extras)
         found = cursor.set_range(prefix + keys.pack_id(self._before_ms))
         found = cursor.prev() if found else cursor.last()
@@ -210,9 +210,9 @@ class _OccurrenceScan:
             found = cursor.prev()
 
     def _skips(self) -> Iterator[tuple[int, int, int, bytes]]:
-        spanning = range_over(self._view, self._job_key, self._start_ms)
+        spanning = range_over(self._view, self._packed_job, self._start_ms)
         from_ms = spanning.scheduled_for_ms if spanning else self._start_ms
-        for time_ms, value in skips_before(self._view, self._job_key, self._before_ms):
+        for time_ms, value in skips_before(self._view, self._packed_job, self._before_ms):
             row = rows.SkippedRow.unpack(value)
             if time_ms < from_ms:
                 return
@@ -223,11 +223,11 @@ class _OccurrenceScan:
                 yield time_ms + is_backfilled, _SKIPPED, time_ms, value
 
     def _has_out_of_order(self, time_ms: int) -> bool:
-        prefix = keys.extra_out_of_order(self._job_key, time_ms, b"")
+        prefix = keys.extra_out_of_order(self._packed_job, time_ms, b"")
         return any(with_prefix(self._view, self._view.tables.extras, prefix))
 
     def _queue(self) -> Iterator[tuple[int, int, int, bytes]]:
-        for time_ms in sorted(queued_ms(self._view, self._job_key), reverse=True):
+        for time_ms in sorted(queued_ms(self._view, self._packed_job), reverse=True):
             if self._start_ms <= time_ms < self._before_ms:
                 yield time_ms, _QUEUED, 0, b""
 
@@ -252,17 +252,17 @@ def _run_time_ms(run: Found | rows.SkippedRow) -> int:
     return rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
 
 
-def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int, bytes]]:
+def skips_before(view: View, packed_job: bytes, time_ms: int) -> Iterator[tuple[int, bytes]]:
     """Yields the first time and the row of each skipped range that begins before `time_ms`, newest first."""
-    for key, value in rows_beyond(view.cursor(view.tables.skipped), job_key + keys.pack_id(time_ms), backwards=True):
-        if not key.startswith(job_key):
+    for key, value in rows_beyond(view.cursor(view.tables.skipped), packed_job + keys.pack_id(time_ms), backwards=True):
+        if not key.startswith(packed_job):
             return
         yield keys.unpack_id(key[keys.ID_BYTES :]), value
 
 
-def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | None:
+def range_over(view: View, packed_job: bytes, time_ms: int) -> OccurrenceRecord | None:
     """Returns the skipped range that begins before `time_ms` and includes that time, or None."""
-    for first_ms, value in islice(skips_before(view, job_key, time_ms), _MAX_INNER_SKIPS):
+    for first_ms, value in islice(skips_before(view, packed_job, time_ms), _MAX_INNER_SKIPS):
         row = rows.SkippedRow.unpack(value)
         if row.last_scheduled_for_ms >= time_ms:
             return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
@@ -285,9 +285,9 @@ def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
     return spanning is not None and spanning.skipped == reason
 
 
-def queued_ms(view: View, job_key: bytes) -> list[int]:
+def queued_ms(view: View, packed_job: bytes) -> list[int]:
     """Returns the scheduled times of the occurrences in a job's overlap queue."""
-    prefix = keys.extra(job_key, keys.EXTRA_WAITING)
+    prefix = keys.extra(packed_job, keys.EXTRA_WAITING)
     cursor = view.cursor(view.tables.extras)
     waiting = []
     if cursor.set_range(prefix):

@@ -63,17 +63,17 @@ class OverdueSearch:
     """
 
     def __init__(
-        self, view: View, catalog: Catalog, job_key: bytes, job_row: bytes, downstream: "OverdueSearch | None" = None
+        self, view: View, catalog: Catalog, packed_job: bytes, job_row: bytes, downstream: "OverdueSearch | None" = None
     ) -> None:
         self._view = view
         self._catalog = catalog
-        self._job_key = job_key
+        self._packed_job = packed_job
         self._job = rows.JobRow.unpack(job_row)
         profile = catalog.profile(job_row[rows.JOB_PROFILE])
-        self._jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
+        self._jitter_ms = profile.jitter_of(keys.unpack_id(packed_job))
         # An error step is not expected to run after its ancestors. It is due only once a failure has started it.
         follows_ancestors = profile.message.dependency_rule not in (0, Rule.ANY_FAILED)
-        wait = view.get(view.tables.waits, job_key) if follows_ancestors else None
+        wait = view.get(view.tables.waits, packed_job) if follows_ancestors else None
         self._wait = None if wait is None else Wait.unpack(wait)
         self._downstream = downstream
         self.examined = 0
@@ -105,7 +105,7 @@ class OverdueSearch:
         return oldest and Since(max(oldest.time_ms, self._job.created_ms), oldest.execution)
 
     def _history(self) -> Iterator[tuple[int, rows.ExecutionRow]]:
-        for found in job_history.newest_first(self._view, self._job_key, self._job.last_execution, MAX_EXAMINED):
+        for found in job_history.newest_first(self._view, self._packed_job, self._job.last_execution, MAX_EXAMINED):
             (self._downstream or self).examined += 1
             yield found
 
@@ -154,10 +154,10 @@ class OverdueSearch:
 
     def _queued(self) -> Iterator[Since]:
         """Yields the first occurrence in the overlap queue, if it is a tick or a trigger and the job is not paused."""
-        prefix = keys.extra(self._job_key, keys.EXTRA_WAITING)
+        prefix = keys.extra(self._packed_job, keys.EXTRA_WAITING)
         for _, value in islice(with_prefix(self._view, self._view.tables.extras, prefix), 1):
             scheduled_for_ms, cause, _ = rows.WAITING.unpack_from(value)
-            pause = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_COMPLETED_PAUSE))
+            pause = self._view.get(self._view.tables.extras, keys.extra(self._packed_job, keys.EXTRA_COMPLETED_PAUSE))
             if cause & rows.CAUSE_BITS in _TICKS and self._job.state != rows.JOB_PAUSED and pause is None:
                 yield Since(scheduled_for_ms + self._jitter_ms)
 
@@ -215,10 +215,10 @@ class OverdueSearch:
 
     def _skips(self, after_ms: int, reasons: frozenset[int]) -> Iterator[Since]:
         cursor = self._view.cursor(self._view.tables.skipped)
-        if not cursor.set_range(self._job_key + keys.pack_id(after_ms + 1)):
+        if not cursor.set_range(self._packed_job + keys.pack_id(after_ms + 1)):
             return
         for key, value in islice(cursor.iternext(), MAX_EXAMINED):
-            if not key.startswith(self._job_key):
+            if not key.startswith(self._packed_job):
                 return
             if rows.SkippedRow.unpack(value).reason in reasons:
                 _, first_ms = keys.unpack_pair(key)
@@ -234,18 +234,18 @@ class OverdueSearch:
         found: dict[bytes, OverdueSearch] = {}
         stack = id_columns.split_ids(self._wait.upstreams) if self._wait else []
         while stack and len(found) < MAX_ANCESTORS:
-            if (job_key := stack.pop()) not in found and (one := self._search_ancestor(job_key)):
-                found[job_key] = one
+            if (packed_job := stack.pop()) not in found and (one := self._search_ancestor(packed_job)):
+                found[packed_job] = one
                 stack += id_columns.split_ids(one._wait.upstreams) if one._wait else ()
-        first = self._view.get(self._view.tables.extras, keys.extra(self._job_key, keys.EXTRA_WORKFLOW))
+        first = self._view.get(self._view.tables.extras, keys.extra(self._packed_job, keys.EXTRA_WORKFLOW))
         if first and stack and all(one._wait for one in found.values()) and (one := self._search_ancestor(first)):
             found[first] = one
         return list(found.values())
 
-    def _search_ancestor(self, job_key: bytes) -> "OverdueSearch | None":
+    def _search_ancestor(self, packed_job: bytes) -> "OverdueSearch | None":
         self.examined += 1
-        job_row = job_table.get(self._view, job_key)
-        return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
+        job_row = job_table.get(self._view, packed_job)
+        return None if job_row is None else OverdueSearch(self._view, self._catalog, packed_job, job_row, self)
 
     def _roots_due_ms(self) -> int:
         """Returns when a one-off dependent job is due: at the latest due time among its roots.

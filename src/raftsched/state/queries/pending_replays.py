@@ -47,9 +47,9 @@ def awaits_replay(view: View, job: JobRecord) -> bool:
     return may_unblock.get(first, False)
 
 
-def _outcomes(view: View, job_key: bytes, wait: Wait) -> dict[bytes, Outcome]:
+def _outcomes(view: View, packed_job: bytes, wait: Wait) -> dict[bytes, Outcome]:
     """Returns the upstreams' outcomes that have been propagated to the job, by upstream key."""
-    prefix = job_key + keys.NO_INSTANCE
+    prefix = packed_job + keys.NO_INSTANCE
     found = view.get_many(view.tables.waits, [prefix + key for key in id_columns.split_ids(wait.upstreams)])
     return {key.removeprefix(prefix): Outcome.unpack(value) for key, value in found}
 

@@ -13,10 +13,10 @@ from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
 from raftsched.state.queries.search.executions import newest_first
-from raftsched.state.queries.search.steps import take
+from raftsched.state.queries.search.progress import take
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
-from raftsched.store.due import reading, spans
+from raftsched.store.due import ranges, reading
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 from raftsched.store.jobs import job_table
@@ -68,7 +68,7 @@ def _interned(view: View, start: str) -> Iterator[str]:
 
 
 def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
-    """Returns a queue's history: a time series of its statistics, in buckets of fixed length that are called steps.
+    """Returns a queue's history: a time series of its statistics, in buckets of fixed length.
 
     The result is keyed by bucket start, oldest first. It begins no earlier than the oldest bucket that is stored for
     any queue, because nothing is known about the time before. A later bucket in which this queue has no row is all
@@ -77,11 +77,11 @@ def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
     table = view.tables.queue_history
     if not (cursor := view.cursor(table)).first():
         return {}
-    first_ms = history_rows.step_in(cursor.key())
+    first_ms = history_rows.bucket_in(cursor.key())
     return {
-        step_ms: Figures.unpack(view.get(table, history_rows.figures_key(step_ms, queue)))
-        for step_ms in history_rows.kept_steps(now_ms)
-        if step_ms >= first_ms
+        bucket_ms: Figures.unpack(view.get(table, history_rows.figures_key(bucket_ms, queue)))
+        for bucket_ms in history_rows.kept_buckets(now_ms)
+        if bucket_ms >= first_ms
     }
 
 
@@ -106,18 +106,18 @@ def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
     """
     is_of_queue = cache(lambda profile: get_profile(view, profile).queue == queue)
     number = work = 0
-    for span in _spans_ahead(view, now_ms):
+    for due_range in _ranges_ahead(view, now_ms):
         if work >= MAX_COUNT_WORK:
             return Count(number, is_partial=True)
         work += _ROW_WORK
-        if span.kind != rows.DUE_RETRY:
-            job_rows = job_table.get_many(view, consecutive_keys(keys.pack_id(span.job), span.size))
+        if due_range.entry_type != rows.DUE_RETRY:
+            job_rows = job_table.get_many(view, consecutive_keys(keys.pack_id(due_range.job), due_range.size))
             known = is_of_queue.cache_info().currsize
             number += sum(is_of_queue(job_row[rows.JOB_PROFILE]) for _, job_row in job_rows)
-            work += span.size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)
+            work += due_range.size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)
     return Count(number, is_partial=False)
 
 
-def _spans_ahead(view: View, now_ms: int) -> Iterator[spans.Span]:
+def _ranges_ahead(view: View, now_ms: int) -> Iterator[ranges.DueRange]:
     for shard in range(keys.SHARDS):
-        yield from reading.each_span(view, shard, spans.position_at(now_ms + 1))
+        yield from reading.each_range(view, shard, ranges.position_at(now_ms + 1))

@@ -46,11 +46,13 @@ def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[Watc
         _, awaited_ms = keys.unpack_pair(item[1])
         return min(awaited_ms or overdue_before_ms, overdue_before_ms)
 
-    return [_job(view, job_key, times) for job_key, times in heapq.nsmallest(limit, _rows(view, WATCHED), urgency)]
+    return [
+        _job(view, packed_job, times) for packed_job, times in heapq.nsmallest(limit, _rows(view, WATCHED), urgency)
+    ]
 
 
-def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
-    ((_, job_row),) = job_table.get_many(view, [job_key])
+def _job(view: View, packed_job: bytes, times: bytes) -> WatchedJob:
+    ((_, job_row),) = job_table.get_many(view, [packed_job])
     job = rows.JobRow.unpack(job_row)
     success_ms, awaited_ms = keys.unpack_pair(times)
     next_ms = job.scheduled_for_ms if job.state == rows.JOB_WAITING else 0
@@ -58,7 +60,7 @@ def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
     # since it was stored, the job's next run may be earlier, and that run is then awaited instead.
     awaited_ms = min(filter(None, (awaited_ms, next_ms)), default=0)
     namespace = read_profile(view, job_row[rows.JOB_PROFILE]).source.namespace
-    return WatchedJob(keys.unpack_id(job_key), namespace, job.name, success_ms, next_ms, awaited_ms)
+    return WatchedJob(keys.unpack_id(packed_job), namespace, job.name, success_ms, next_ms, awaited_ms)
 
 
 def _rows(view: View, kind: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -27,8 +27,8 @@ def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | Non
     while cursor.prev() if cursor.set_range(keys.pack_id(before)) else cursor.last():
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         end = keys.pack_id(before + (workflow_size(view, before) or 0))
-        job_key, job_row = next(job_table.scan(view, keys.pack_id(before)), (end, None))
-        yield before, job_row if job_key < end else None
+        packed_job, job_row = next(job_table.scan(view, keys.pack_id(before)), (end, None))
+        yield before, job_row if packed_job < end else None
 
 
 def list_nodes(

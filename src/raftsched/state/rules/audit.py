@@ -182,9 +182,9 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
     if is_change or action == "workflow.prune":
         workflows = predecessors.of_workflow(writer, jobs[0])
         return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
-    job_key = keys.pack_id(jobs[0])
-    job_row = job_table.get(writer, job_key)
-    named = retirement.retiring_predecessors(context, job_key, job_row) if job_row is not None else {}
+    packed_job = keys.pack_id(jobs[0])
+    job_row = job_table.get(writer, packed_job)
+    named = retirement.retiring_predecessors(context, packed_job, job_row) if job_row is not None else {}
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
 

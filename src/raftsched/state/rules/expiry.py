@@ -57,13 +57,13 @@ def at_age(own_age_ms: int, since_ms: int) -> tuple[Timing, int]:
     return (Timing.AT if own_age_ms else Timing.AFTER_DEFAULT_AGE), since_ms + own_age_ms
 
 
-def check_job_at_age(context: ApplyContext, job_key: bytes, job_row: bytes, since_ms: int) -> None:
-    add_check(context, *_at_age_of(context, job_row, since_ms), Check.JOBS, [keys.unpack_id(job_key)])
+def check_job_at_age(context: ApplyContext, packed_job: bytes, job_row: bytes, since_ms: int) -> None:
+    add_check(context, *_at_age_of(context, job_row, since_ms), Check.JOBS, [keys.unpack_id(packed_job)])
 
 
-def drop_job_check(context: ApplyContext, job_key: bytes, job_row: bytes, since_ms: int) -> None:
+def drop_job_check(context: ApplyContext, packed_job: bytes, job_row: bytes, since_ms: int) -> None:
     """Deletes the check that `check_job_at_age` added. This only saves space, since a stale check is harmless."""
-    key = CHECK_KEY.pack(*_at_age_of(context, job_row, since_ms), Check.JOBS, keys.unpack_id(job_key))
+    key = CHECK_KEY.pack(*_at_age_of(context, job_row, since_ms), Check.JOBS, keys.unpack_id(packed_job))
     context.writer.delete(context.tables.expiry, key)
 
 
@@ -132,49 +132,49 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         check_now(context, Check.JOBS, arrays.distinct(jobs[is_limited & (batch["previous"] != 0)]).tolist())
 
 
-def on_retention_changed(context: ApplyContext, job_key: bytes, job_row: bytes, *, of_age: bool) -> None:
+def on_retention_changed(context: ApplyContext, packed_job: bytes, job_row: bytes, *, of_age: bool) -> None:
     """Adds an immediate check of the job. If the retention age has changed (`of_age`), also of its executions."""
     if context.level < levels.LEVEL_4:
         return
-    job = keys.unpack_id(job_key)
-    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
+    job = keys.unpack_id(packed_job)
+    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
     check_now(context, Check.JOBS, [job])
     if of_age and (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)):
         check_now(context, Check.HISTORIES, (newest, job, 0))
 
 
-def on_range_skipped(context: ApplyContext, job_key: bytes, first_ms: int) -> None:
+def on_range_skipped(context: ApplyContext, packed_job: bytes, first_ms: int) -> None:
     """Call after storing a new range of skipped ticks. Only a job's oldest range needs a check."""
     if context.level < levels.LEVEL_4:
         return
     cursor = context.writer.cursor(context.tables.skipped)
-    if cursor.set_range(job_key) and cursor.key() == job_key + keys.pack_id(first_ms):
-        if (job_row := job_table.get(context.writer, job_key)) is None:
-            check_now(context, Check.JOBS, [keys.unpack_id(job_key)])
+    if cursor.set_range(packed_job) and cursor.key() == packed_job + keys.pack_id(first_ms):
+        if (job_row := job_table.get(context.writer, packed_job)) is None:
+            check_now(context, Check.JOBS, [keys.unpack_id(packed_job)])
         else:
-            check_job_at_age(context, job_key, job_row, first_ms)
+            check_job_at_age(context, packed_job, job_row, first_ms)
 
 
-def on_upstream_failed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def on_upstream_failed(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     if context.level >= levels.LEVEL_4:
-        key = keys.extra(job_key, keys.EXTRA_UPSTREAM_FAILED)
+        key = keys.extra(packed_job, keys.EXTRA_UPSTREAM_FAILED)
         context.writer.put(context.tables.extras, key, keys.pack_id(context.now_ms))
-        check_job_at_age(context, job_key, job_row, context.now_ms)
+        check_job_at_age(context, packed_job, job_row, context.now_ms)
 
 
-def check_upstream_failed(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+def check_upstream_failed(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:
     """Adds an immediate check for those of the jobs that are UPSTREAM_FAILED.
 
     Such a job is kept while an upstream could revive it, or while a deployment would create it again
     (retention/expired_jobs.py). Call when one of these reasons may have ended.
     """
-    found = job_table.get_many(context.writer, job_keys)
+    found = job_table.get_many(context.writer, packed_jobs)
     failed = [keys.unpack_id(key) for key, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED]
     check_now(context, Check.JOBS, failed)
 
 
-def on_jobs_removed(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
-    jobs = id_columns.unpack_ids(b"".join(job_keys))
+def on_jobs_removed(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:
+    jobs = id_columns.unpack_ids(b"".join(packed_jobs))
     check_now(context, Check.JOBS, list(ids_with_rows(context.writer.cursor(context.tables.skipped), b"", jobs)))
     for awaited in Awaited:
         for job in sorted(awaited_jobs(context, awaited, jobs)):

@@ -39,20 +39,20 @@ def of_executions(context: ApplyContext, leased: ExecutionBatch) -> dict[int, tu
         return {}
     execution_keys = leased.execution_keys()
     of_triggers = _find(context, OF_EXECUTION, execution_keys)
-    of_jobs = _find(context, OF_JOB, leased.job_keys())
+    of_jobs = _find(context, OF_JOB, leased.packed_jobs())
     if not of_triggers and not of_jobs:
         return {}
     job_rows = job_table.get_many(context.writer, list(of_jobs))
-    recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
+    recurring = {packed_job for packed_job, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
     traced = {}
     for execution_key, execution_row in zip(execution_keys, leased.rows(), strict=True):
-        job_key = execution_row[rows.EXECUTION_JOB]
+        packed_job = execution_row[rows.EXECUTION_JOB]
         if execution_key in of_triggers:
             group = of_triggers[execution_key], False
-        elif job_key in of_jobs:
+        elif packed_job in of_jobs:
             group = (
-                of_jobs[job_key],
-                job_key in recurring or execution_row[rows.EXECUTION_PREVIOUS] != keys.NO_EXECUTION,
+                of_jobs[packed_job],
+                packed_job in recurring or execution_row[rows.EXECUTION_PREVIOUS] != keys.NO_EXECUTION,
             )
         else:
             continue

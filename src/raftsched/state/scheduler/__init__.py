@@ -39,9 +39,9 @@ cost until one of its executions ends (`throttles.py`).
 The modules share these terms:
 
 * A *rank* is 255 minus a priority, so the highest priority sorts first.
-* A *kind* is the set of lanes, across tenants, with the same handler, namespace, and limit and rate per key.
+* A *lane group* is the set of lanes, across tenants, with the same handler, namespace, and limit and rate per key.
 * A *slot* is the number that identifies what a limit applies to: a queue, tenant, handler or concurrency key.
-* An *entry* is an execution in a lane: its id, and a reference to the stored block that lists it.
+* An *entry* is an execution in a lane: its id, and a reference to the stored ready block that lists it.
 
 The other parts:
 

@@ -1,4 +1,4 @@
-"""Stores the ready executions in appended blocks, and frees each block as its executions leave.
+"""Stores the ready executions in appended ready blocks, and frees each block as its executions leave.
 
 store/queues/ready_blocks.py has the layout. Blocks are read only to rebuild the lanes when a node starts.
 
@@ -18,27 +18,28 @@ from raftsched.state.scheduler.lanes import ENTRY
 from raftsched.state.scheduler.queues import Queues
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY, BlockHead, Statuses, read_live
+from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY, ReadyBlockHead, Statuses, read_live
 from raftsched.store.writer import Writer
 
-# A block is *sparse*, and is rewritten, once at most one in this many of its records is live. Otherwise a few throttled
-# executions would keep a large block stored.
+# A ready block is *sparse*, and is rewritten, once at most one in this many of its records is live. Otherwise a few
+# throttled executions would keep a large block stored.
 SPARSE = 16
-# Fair leases drain all blocks of a backlog evenly, so the blocks become sparse together. One command rewrites at most
-# this many. Any other sparse block is considered again when its next execution leaves.
+# Fair leases drain all ready blocks of a backlog evenly, so the blocks become sparse together. One command rewrites at
+# most this many. Any other sparse block is considered again when its next execution leaves.
 MOST_REWRITTEN = 32
-# A block's *handle* is the low 32 bits of its number. In memory, each ready execution has the handle of its block.
+# A ready block's *handle* is the low 32 bits of its number. In memory, each ready execution has the handle of its
+# block.
 _HANDLE_MASK = (1 << 32) - 1
-# A block takes 400 bytes of memory, so executions that become ready one by one are added to an existing block of their
-# queue, up to _JOINED_RECORDS records. Only the newest _RECENT_BLOCKS blocks are searched for such a block.
+# A ready block takes 400 bytes of memory, so executions that become ready one by one are added to an existing block of
+# their queue, up to _JOINED_RECORDS records. Only the newest _RECENT_BLOCKS blocks are searched for such a block.
 _JOINED_RECORDS, _RECENT_BLOCKS = 60, 16
 # A starting node loads this many records at a time, which bounds its temporary memory.
 _LOADED_AT_ONCE = 100_000
 
 
 @dataclass(slots=True)
-class _Block:
-    head: BlockHead
+class _ReadyBlock:
+    head: ReadyBlockHead
     queue: int
     # When its executions became ready, rounded down to a second as in the statistics.
     second_ms: int
@@ -46,7 +47,7 @@ class _Block:
 
 
 class ReadyBlocks:
-    """The blocks of all ready queues. It also keeps the counts and ages in the statistics of queues up to date.
+    """The ready blocks of all ready queues. It also keeps the counts and ages in the statistics of queues up to date.
 
     Invariant: between commands, each block has a live record, and each live record has one entry in a lane.
     """
@@ -56,12 +57,12 @@ class ReadyBlocks:
         self._table = writer.tables.ready_blocks
         self._queues = queues
         # By handle.
-        self._blocks: dict[int, _Block] = {}
-        # The handles of the blocks that `flush` must rewrite or delete.
+        self._blocks: dict[int, _ReadyBlock] = {}
+        # The handles of the ready blocks that `flush` must rewrite or delete.
         self._sparse: set[int] = set()
 
     def load(self, statuses: Statuses) -> Iterator[tuple[int, Records, Ints]]:
-        """Reads the blocks. Yields their live records in parts, as (suspicion, records, handle of each)."""
+        """Reads the ready blocks. Yields their live records in parts, as (suspicion, records, handle of each)."""
         heads, records, places = read_live(self._writer, statuses)
         queues = records["queue"][arrays.last_positions(places)].tolist()
         if len(queues) != len(heads):
@@ -75,14 +76,14 @@ class ReadyBlocks:
                 yield suspicion, records.take(start + positions), handles[part[positions]]
 
     def append(self, suspicion: int, queue: int, records: Records, ready_ms: int) -> int:
-        """Stores records of one queue, and returns the handle of their block."""
+        """Stores records of one queue, and returns the handle of their ready block."""
         if (handle := self._join_recent(suspicion, queue, records, ready_ms)) is not None:
             return handle
         cursor = self._writer.cursor(self._table)
         number = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
         while number & _HANDLE_MASK in self._blocks:
             number += 1
-        head = BlockHead(number, ready_ms, len(records) // SPARSE, suspicion)
+        head = ReadyBlockHead(number, ready_ms, len(records) // SPARSE, suspicion)
         self._write(head, records)
         return self._register(head, queue, len(records))
 
@@ -101,19 +102,19 @@ class ReadyBlocks:
                 block.live += len(records)
                 self._queues.add_ready(queue, block.head.ready_ms, len(records))
                 return handle
-            # Of an execution's records, only the last counts as live. If this block may have an old record of one of
-            # the executions, the new record must therefore not go into an earlier block.
+            # Of an execution's records, only the last counts as live. If this ready block may have an old record of one
+            # of the executions, the new record must therefore not go into an earlier block.
             if any(map(value.__contains__, execution_keys)):
                 break
         return None
 
-    def _register(self, head: BlockHead, queue: int, live: int) -> int:
-        self._blocks[head.number & _HANDLE_MASK] = _Block(head, queue, head.ready_ms // 1_000 * 1_000, live)
+    def _register(self, head: ReadyBlockHead, queue: int, live: int) -> int:
+        self._blocks[head.number & _HANDLE_MASK] = _ReadyBlock(head, queue, head.ready_ms // 1_000 * 1_000, live)
         self._queues.add_ready(queue, head.ready_ms, live)
         return head.number & _HANDLE_MASK
 
     def release(self, queue: int, entries: bytes) -> None:
-        """Subtracts entries that have left a queue's lanes from their blocks' counts of live records.
+        """Subtracts entries that have left a queue's lanes from their ready blocks' counts of live records.
 
         By the end of the command, each of their executions must be in another state, or have been appended again.
         """
@@ -144,6 +145,6 @@ class ReadyBlocks:
                 self._write(block.head, records.compress(is_pending))
         self._sparse.clear()
 
-    def _write(self, head: BlockHead, records: Records) -> None:
+    def _write(self, head: ReadyBlockHead, records: Records) -> None:
         value = BLOCK_HEAD.pack(head.ready_ms, head.rewrite_at, head.suspicion) + records.tobytes()
         self._writer.put(self._table, keys.pack_id(head.number), value)

@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring, order_after
-from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 
 # For each tenant that `_search` tries in vain, it looks up the next tenant of this many lanes.
 _LOOKUPS_PER_MISS = 16
@@ -22,7 +22,7 @@ _LOOKUPS_PER_MISS = 16
 class EasedLanes:
     """The eased lanes of one priority during one lease, which visits the tenants in order after the tenant `start`.
 
-    `barred` has the kinds of lanes (see the package's docstring) that the lease skips, because the worker cannot run
+    `barred` has the lane groups (see the package's docstring) that the lease skips, because the worker cannot run
     them or their handler's limit is exhausted. An eased lane is *available* if it is not barred, and its key has
     capacity. No lane becomes available during a lease, so one pass over the tenants serves all its rounds.
 
@@ -30,15 +30,15 @@ class EasedLanes:
     round-robin has not reached `_furthest` yet. It is None once the pass is complete.
     """
 
-    def __init__(self, ready: TenantQueues, barred: set[Kind], allowance: Allowance, start: int) -> None:
+    def __init__(self, ready: TenantQueues, barred: set[LaneGroup], allowance: Allowance, start: int) -> None:
         self._ready = ready
         self._barred = barred
         self._allowance = allowance
-        # The kinds to search, by id.
-        self._kinds = {
-            number: kind
-            for number, kind in ready.kinds.items()
-            if kind.eased_count and kind not in barred and kind not in ready.searched_kinds
+        # The lane groups to search, by id.
+        self._groups = {
+            number: group
+            for number, group in ready.groups.items()
+            if group.eased_count and group not in barred and group not in ready.searched_groups
         }
         self._tenants = Ring()
         # By tenant: where `open_next` last began to search, and the lane that it opened. None is available in between.
@@ -48,10 +48,10 @@ class EasedLanes:
         # The lanes whose next tenant it has not looked up, and a min-heap of the others by that tenant's order.
         self._unknown: list[int] = []
         self._known: list[tuple[tuple[bool, int], int]] = []
-        eased = ready.eased_lanes.members() if self._kinds else []
-        for number, kind in self._kinds.items():
+        eased = ready.eased_lanes.members() if self._groups else []
+        for number, group in self._groups.items():
             first = bisect_left(eased, number << KEY_BITS)
-            self._unknown += eased[first : first + kind.eased_count]
+            self._unknown += eased[first : first + group.eased_count]
         self._advance()
 
     def next_tenant(self, position: int, other: int | None) -> int | None:
@@ -67,11 +67,11 @@ class EasedLanes:
                 is_first = other is None or order_after(position, tenant) < order_after(position, other)
                 return tenant if is_first else other
             self._tenants.remove(tenant)
-        if self._kinds:
-            self._ready.searched_kinds.update(
-                kind for kind in self._kinds.values() if kind.eased_count and kind not in self._barred
+        if self._groups:
+            self._ready.searched_groups.update(
+                group for group in self._groups.values() if group.eased_count and group not in self._barred
             )
-            self._kinds = {}
+            self._groups = {}
         return other
 
     def open_next(self, queue: TenantQueue, position: int) -> None:
@@ -81,7 +81,7 @@ class EasedLanes:
         if latest := self._opened.get(queue.tenant):
             start, opened = latest
             is_ahead = position == start or order_after(start, position) < order_after(start, opened)
-            if is_ahead and opened in queue.open_lanes and self._ready.kinds[opened >> KEY_BITS] not in self._barred:
+            if is_ahead and opened in queue.open_lanes and self._ready.groups[opened >> KEY_BITS] not in self._barred:
                 return
         if (lane := self._next_available(queue, position)) is None:
             self._tenants.remove(queue.tenant)
@@ -134,15 +134,15 @@ class EasedLanes:
                 elif self._check(lane):
                     return lane
                 else:
-                    passed = lane | KEY_MASK if self._ready.kinds[lane >> KEY_BITS] in self._barred else lane
+                    passed = lane | KEY_MASK if self._ready.groups[lane >> KEY_BITS] in self._barred else lane
         return None
 
     def _check(self, lane: int) -> bool:
         """Returns whether an eased lane is available. If its key is exhausted, it is no longer eased."""
-        kind = self._ready.kinds[lane >> KEY_BITS]
-        if kind in self._barred:
+        group = self._ready.groups[lane >> KEY_BITS]
+        if group in self._barred:
             return False
-        if self._allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
+        if self._allowance.key_left(lane & KEY_MASK, group.concurrency_limit, group.rate) <= 0:
             self._ready.end_easing(lane)
             return False
         return True

@@ -2,7 +2,7 @@
 
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
 consists of handler, namespace, concurrency limit, rate and concurrency key, with 32 bits each. Lanes that differ only
-in the key are of one *kind*, whose id is the first four of these fields.
+in the key are of one *lane group*, whose id is the first four of these fields.
 """
 
 import struct
@@ -26,9 +26,10 @@ FULL = 24_000
 
 KEY_BITS = 32
 KEY_MASK = (1 << KEY_BITS) - 1
-_KIND = struct.Struct(">IIII")
+_GROUP = struct.Struct(">IIII")
 
-# An execution in a lane, with the handle of the stored block that lists it. Packed entries compare like their ids.
+# An execution in a lane, with the handle of the stored ready block that lists it. Packed entries compare like their
+# ids.
 ENTRY = np.dtype([("execution", ">i8"), ("block", ">u4")])
 ENTRY_BYTES = ENTRY.itemsize
 # Packed entries. A short lane is `bytes`, which takes less memory. One that grows beyond SHORT_BYTES becomes a
@@ -37,21 +38,21 @@ Entries = bytes | bytearray
 SHORT_BYTES = 64 * ENTRY_BYTES
 
 # Two prefixes of a READY record (store/queues/ready_blocks.py): the part that is equal within a `lane`, and the part
-# that is equal within a `kind` of one priority.
+# that is equal within a `group` of one priority.
 _PREFIXES = np.dtype(
-    {"names": ["lane", "kind"], "formats": ["S29", "S21"], "offsets": [0, 0], "itemsize": READY.itemsize}
+    {"names": ["lane", "group"], "formats": ["S29", "S21"], "offsets": [0, 0], "itemsize": READY.itemsize}
 )
-# A READY record as (queue, rank, kind, concurrency key, tenant, execution).
+# A READY record as (queue, rank, lane group, concurrency key, tenant, execution).
 _RECORD = struct.Struct(">IB16sII8s")
 _FROM_PROFILE = ("queue", "tenant", "handler", "namespace", "concurrency_limit", "concurrency_rate", "concurrency_key")
 
 
 class Runs(NamedTuple):
-    """`size` entries for lanes of one kind and priority. The lists have an item for each lane."""
+    """`size` entries for lanes of one lane group and priority. The lists have an item for each lane."""
 
     queue: int
     rank: int
-    kind: int
+    group: int
     size: int
     tenants: list[int]
     keys: list[int]
@@ -59,12 +60,12 @@ class Runs(NamedTuple):
     entries: list[bytes]
 
     def lane_ids(self) -> list[int]:
-        return [self.kind << KEY_BITS | key for key in self.keys]
+        return [self.group << KEY_BITS | key for key in self.keys]
 
 
-def unpack_kind(kind: int) -> tuple[int, int, int, int]:
+def unpack_group(group: int) -> tuple[int, int, int, int]:
     """Returns the handler, the namespace, and the limit and rate of each concurrency key."""
-    return _KIND.unpack(kind.to_bytes(_KIND.size))
+    return _GROUP.unpack(group.to_bytes(_GROUP.size))
 
 
 def records_of(ids: Ints, columns: ProfileColumns) -> Records:
@@ -78,13 +79,13 @@ def records_of(ids: Ints, columns: ProfileColumns) -> Records:
 def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
     """Groups one or more READY records by lane.
 
-    `blocks` has the handle of each record's stored block (blocks.py), or one handle for all.
+    `blocks` has the handle of each record's stored ready block (blocks.py), or one handle for all.
     """
     if len(records) == 1 and isinstance(blocks, int):
         # A single record needs no sorting, and is unpacked several times faster without NumPy.
-        queue, rank, kind, key, tenant, execution = _RECORD.unpack(records.tobytes())
+        queue, rank, group, key, tenant, execution = _RECORD.unpack(records.tobytes())
         entry = execution + blocks.to_bytes(ENTRY["block"].itemsize)
-        yield Runs(queue, rank, int.from_bytes(kind), 1, [tenant], [key], [entry])
+        yield Runs(queue, rank, int.from_bytes(group), 1, [tenant], [key], [entry])
         return
     entries = np.empty(len(records), ENTRY)
     entries["execution"], entries["block"] = records["execution"], blocks
@@ -94,10 +95,10 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
     firsts, offsets = records.take(starts), [*(starts * ENTRY_BYTES).tolist(), len(packed)]
     parts = [packed[start:stop] for start, stop in pairwise(offsets)]
     tenants, keys, heads = firsts["tenant"].tolist(), firsts["concurrency_key"].tolist(), firsts.tobytes()
-    for start, stop in arrays.runs(firsts.view(_PREFIXES)["kind"]):
-        queue, rank, kind, _, _, _ = _RECORD.unpack_from(heads, start * READY.itemsize)
+    for start, stop in arrays.runs(firsts.view(_PREFIXES)["group"]):
+        queue, rank, group, _, _, _ = _RECORD.unpack_from(heads, start * READY.itemsize)
         size = (offsets[stop] - offsets[start]) // ENTRY_BYTES
-        yield Runs(queue, rank, int.from_bytes(kind), size, tenants[start:stop], keys[start:stop], parts[start:stop])
+        yield Runs(queue, rank, int.from_bytes(group), size, tenants[start:stop], keys[start:stop], parts[start:stop])
 
 
 def oldest(entries: Entries) -> int:
@@ -112,7 +113,7 @@ def contains(entries: Entries, execution: int) -> bool:
 
 def merged(entries: Entries, more: bytes) -> Entries:
     """Returns the lane with further entries, each at the place of its id. A long lane is changed in place."""
-    start, stop = _span(entries, more)
+    start, stop = _affected_range(entries, more)
     if start < stop:
         more = np.sort(np.frombuffer(more + entries[start:stop], f"S{ENTRY_BYTES}"), kind="stable").tobytes()
     return _replaced(entries, start, stop, more)
@@ -123,20 +124,20 @@ def without(entries: Entries, unwanted: bytes) -> tuple[Entries, bytes]:
 
     A long lane is changed in place. Raises ImpossibleState if it lacks one of them.
     """
-    start, stop = _span(entries, unwanted)
+    start, stop = _affected_range(entries, unwanted)
     if stop - start == len(unwanted) == ENTRY_BYTES:
         kept, removed = b"", bytes(entries[start:stop])
     else:
-        span = np.frombuffer(entries[start:stop], ENTRY)
-        ids, gone = arrays.ints(span["execution"]), arrays.ints(np.frombuffer(unwanted, ENTRY)["execution"])
+        affected = np.frombuffer(entries[start:stop], ENTRY)
+        ids, gone = arrays.ints(affected["execution"]), arrays.ints(np.frombuffer(unwanted, ENTRY)["execution"])
         is_gone = gone[gone.searchsorted(ids)] == ids
-        kept, removed = span.compress(~is_gone).tobytes(), span.compress(is_gone).tobytes()
+        kept, removed = affected.compress(~is_gone).tobytes(), affected.compress(is_gone).tobytes()
     if len(removed) != len(unwanted):
         raise ImpossibleState("an execution is PENDING but not in the ready queue")
     return _replaced(entries, start, stop, kept), removed
 
 
-def _span(entries: Entries, others: bytes) -> tuple[int, int]:
+def _affected_range(entries: Entries, others: bytes) -> tuple[int, int]:
     """Returns the byte range of the entries whose ids lie between the first and the last id of `others`, inclusive."""
     return _offset(entries, oldest(others)), _offset(entries, oldest(others[-ENTRY_BYTES:]) + 1)
 

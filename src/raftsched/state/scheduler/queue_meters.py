@@ -7,7 +7,7 @@ from enum import IntEnum
 from heapq import heappop, heappush
 
 RATE_WINDOW_MS = 60_000
-_STEP_MS = 5_000
+_BUCKET_MS = 5_000
 
 
 class Flow(IntEnum):
@@ -20,29 +20,29 @@ class Flow(IntEnum):
 
 
 class Rates:
-    """Counts events over a sliding window, in steps of five seconds.
+    """Counts events over a sliding window, in buckets of five seconds.
 
     The core thread counts, and any thread may read.
     """
 
-    __slots__ = ("_steps",)
+    __slots__ = ("_buckets",)
 
     def __init__(self) -> None:
-        # The start time of each recent step with its count for each flow, oldest first. A new step replaces the whole
-        # list, so that readers need no lock.
-        self._steps: list[tuple[int, list[int]]] = []
+        # The start time of each recent bucket with its count for each flow, oldest first. A new bucket replaces the
+        # whole list, so that readers need no lock.
+        self._buckets: list[tuple[int, list[int]]] = []
 
     def count(self, flow: Flow, count: int, now_ms: int) -> None:
-        start_ms = now_ms - now_ms % _STEP_MS
-        if not self._steps or self._steps[-1][0] != start_ms:
-            recent = [step for step in self._steps if start_ms - RATE_WINDOW_MS <= step[0] < start_ms]
-            self._steps = [*recent, (start_ms, [0] * len(Flow))]
-        self._steps[-1][1][flow] += count
+        start_ms = now_ms - now_ms % _BUCKET_MS
+        if not self._buckets or self._buckets[-1][0] != start_ms:
+            recent = [bucket for bucket in self._buckets if start_ms - RATE_WINDOW_MS <= bucket[0] < start_ms]
+            self._buckets = [*recent, (start_ms, [0] * len(Flow))]
+        self._buckets[-1][1][flow] += count
 
     def per_s(self, now_ms: int, window_ms: int = RATE_WINDOW_MS) -> list[float]:
-        """Returns the events per second of each flow. The window is extended back to the start of a step."""
-        from_ms = now_ms - now_ms % _STEP_MS - window_ms
-        recent = [counts for start_ms, counts in self._steps if from_ms <= start_ms <= now_ms]
+        """Returns the events per second of each flow. The window is extended back to the start of a bucket."""
+        from_ms = now_ms - now_ms % _BUCKET_MS - window_ms
+        recent = [counts for start_ms, counts in self._buckets if from_ms <= start_ms <= now_ms]
         return [sum(counts[flow] for counts in recent) * 1000 / (now_ms - from_ms) for flow in Flow]
 
 

@@ -18,7 +18,7 @@ from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.round_robin import Turns, take_by_priority
 from raftsched.state.scheduler.selection import Selection
-from raftsched.state.scheduler.tenant_queues import ByKey, Kind, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import ByKey, LaneGroup, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Throttles, Waiter
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
@@ -32,7 +32,7 @@ class ReadyQueue:
 
     Commands change it on the core thread. A lease calls `select`, and then either `take` or `put_back`.
 
-    Invariant: between commands, the lanes have exactly the live records of the stored blocks with this suspicion.
+    Invariant: between commands, the lanes have exactly the live records of the stored ready blocks with this suspicion.
     """
 
     def __init__(
@@ -122,7 +122,7 @@ class ReadyQueue:
         for runs in lanes.divide(records, blocks):
             priorities = self._queues.setdefault(runs.queue, {})
             if (ready := priorities.get(runs.rank)) is None:
-                shared = self._new_kind, self._full, self._throttled_by_key, limits.leased_by_slot
+                shared = self._new_group, self._full, self._throttled_by_key, limits.leased_by_slot
                 ready = priorities[runs.rank] = TenantQueues(runs.queue, *shared)
             ready.add(runs)
             if limits.tenant_buckets.empty or limits.key_buckets.empty:
@@ -143,15 +143,17 @@ class ReadyQueue:
     def _await_token(self, ready: TenantQueues, lane: int) -> bool:
         """Returns whether the lane has a rate and an empty bucket, and if so notes the time of the next token."""
         refill_ms = self._stats.limits.key_buckets.empty.get(slot := key_slot(lane & KEY_MASK))
-        if refill_ms is None or not ready.kinds[lane >> KEY_BITS].rate:
+        if refill_ms is None or not ready.groups[lane >> KEY_BITS].rate:
             return False
         self._key_throttles.wait(ready.queue, slot, refill_ms)
         return True
 
-    def _new_kind(self, kind: int) -> Kind:
-        handler, namespace, concurrency_limit, rate = lanes.unpack_kind(kind)
+    def _new_group(self, group: int) -> LaneGroup:
+        handler, namespace, concurrency_limit, rate = lanes.unpack_group(group)
         names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
-        return Kind(kind << KEY_BITS, *names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None)
+        return LaneGroup(
+            group << KEY_BITS, *names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None
+        )
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:
         """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""
@@ -208,7 +210,7 @@ class ReadyQueue:
         priorities, places = [], []
         of_queue = (self.suspicion, queue, WHOLE_QUEUE), SHARED
         for rank, ready in sorted(self._queues[queue].items()):
-            if foreign := ready.foreign_kinds(handlers):
+            if foreign := ready.foreign_groups(handlers):
                 of_queue = of_queue[0], handlers.digest
             places.append(((self.suspicion, queue, rank), handlers.digest if foreign else SHARED))
             cursors = self._cursors.get(*places[-1])
@@ -232,7 +234,7 @@ class ReadyQueue:
         """
         for (queue, rank), entries in selection.parts.items():
             self._release(queue, rank, entries)
-        for (scope, group), moved in selection.cursors.items():
+        for (scope, worker_group), moved in selection.cursors.items():
             _, queue, rank = scope
             if (ready := self._queues.get(queue, {}).get(rank)) is not None:
                 emptied = set(filterfalse(ready.tenants.__contains__, moved)) - {LAST, USED}
@@ -242,7 +244,7 @@ class ReadyQueue:
             elif rank != WHOLE_QUEUE or queue not in self._queues:
                 continue
             serving = partial(self._stats.worker_groups.serving, self._catalog.queue_name(queue))
-            self._cursors.move(scope, group, moved, serving)
+            self._cursors.move(scope, worker_group, moved, serving)
 
     def put_back(self, selection: Selection, profiles: Ints) -> None:
         """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""
@@ -283,7 +285,7 @@ class ReadyQueue:
         times_ms = [max(1, at_ms - ahead_ms) for one, ahead_ms in clocks if (at_ms := one.refill_ms(number))]
         if queue in self._stats.pauses or not times_ms:
             return None
-        has_work = any(len(ready.foreign_kinds(handlers)) < len(ready.kinds) for _, ready in self._priorities(queue))
+        has_work = any(len(ready.foreign_groups(handlers)) < len(ready.groups) for _, ready in self._priorities(queue))
         return min(times_ms) if has_work else None
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
@@ -317,23 +319,23 @@ class ReadyQueue:
         if (ready := self._queues.get(queue, {}).get(rank)) is None or (own := ready.tenants.get(tenant)) is None:
             return 0
         size = 0
-        for kind in list(ready.kinds_by_handler.get(handler_slot(handler), ())):
-            _, namespace, limit, _ = lanes.unpack_kind(kind)
+        for group in list(ready.groups_by_handler.get(handler_slot(handler), ())):
+            _, namespace, limit, _ = lanes.unpack_group(group)
             if last in (0, limit or namespace):
-                size += len(own.lanes.get(kind << KEY_BITS | key, b""))
+                size += len(own.lanes.get(group << KEY_BITS | key, b""))
         return size // ENTRY_BYTES
 
     def handlers(self, queue: str) -> set[str]:
         """Returns the handlers that have ready executions in a queue."""
-        return {kind.handler for _, ready in self._priorities(queue) for kind in ready.kinds.copy().values()}
+        return {group.handler for _, ready in self._priorities(queue) for group in ready.groups.copy().values()}
 
     def by_namespace(self, queue: str, handler: str) -> Counter[tuple[int, int]]:
         """Counts a handler's ready executions by namespace. `read_namespace` turns each key into a namespace's name."""
         counts: Counter[tuple[int, int]] = Counter()
         for _, ready in self._priorities(queue):
-            for number, kind in ready.kinds.copy().items():
-                if kind.handler == handler:
-                    counts[keys.NAMESPACE, lanes.unpack_kind(number)[1]] += kind.count
+            for number, group in ready.groups.copy().items():
+                if group.handler == handler:
+                    counts[keys.NAMESPACE, lanes.unpack_group(number)[1]] += group.count
         return counts
 
     def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
@@ -360,6 +362,6 @@ class ReadyQueue:
                 yield (self._ids.get(queue, 0), LOWEST_RANK - rank, tenant), own.lanes.copy()
 
     def _key(self, path: tuple[int, int, int], lane: int) -> bytes:
-        handler, namespace, limit, _ = lanes.unpack_kind(lane >> KEY_BITS)
+        handler, namespace, limit, _ = lanes.unpack_group(lane >> KEY_BITS)
         last = limit or (namespace if self._catalog.by_namespace else 0)
         return lane_keys.lane(*path, handler, lane & KEY_MASK, last)

@@ -18,14 +18,14 @@ from raftsched.state.scheduler.eased_lanes import EasedLanes
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
 from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
 from raftsched.state.scheduler.ring import order_after
-from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Waiter
 
 LOWER_PRIORITY_EVERY = 10
 _HIGHEST_IN_A_ROW = LOWER_PRIORITY_EVERY - 1
 
-# A lane whose limits admit an execution: its tenant queue, its kind and its id.
-Turn = tuple[TenantQueue, Kind, int]
+# A lane whose limits admit an execution: its tenant queue, its lane group and its id.
+Turn = tuple[TenantQueue, LaneGroup, int]
 
 
 class Turns:
@@ -39,21 +39,22 @@ class Turns:
         self,
         rank: int,
         ready: TenantQueues,
-        foreign: set[Kind],
+        foreign: set[LaneGroup],
         cursors: Mapping[int, int],
         allowance: Allowance,
         wait: Callable[[int, Waiter], None],
         allow_preemption: Callable[[], None],
     ) -> None:
-        """`foreign` has the kinds of lanes that the worker cannot run.
+        """`foreign` has the lane groups that the worker cannot run.
 
-        `wait` is called for each tenant or kind that this lease throttles, with the slot of the exhausted limit and the
-        callback that unthrottles it.
+        `wait` is called for each tenant or lane group that this lease throttles, with the slot of the exhausted limit
+        and the callback that unthrottles it.
         """
         self.rank = rank
         self._ready = ready
-        # The *barred* kinds, which this lease skips: the worker cannot run them, or their handler's limit is exhausted.
-        self._barred = foreign | ready.throttled_kinds
+        # The *barred* lane groups, which this lease skips: the worker cannot run them, or their handler's limit is
+        # exhausted.
+        self._barred = foreign | ready.throttled_groups
         self._cursors = cursors
         self._allowance = allowance
         self._wait = wait
@@ -73,7 +74,7 @@ class Turns:
         # The weights of the tenants that were served in the current round.
         served: dict[int, int] = {}
         while left and (turn := self.next_turn()):
-            queue, kind, lane = turn
+            queue, group, lane = turn
             tenant = queue.tenant
             if tenant in served:
                 rounds = 1 if self._is_contended and len(served) > 1 else left // sum(served.values()) or 1
@@ -83,7 +84,7 @@ class Turns:
                 weight, slot = allowance.weight(tenant), tenant_slot(tenant)
                 used = self.used if tenant == self.last and self.used < weight else 0
                 asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.left(slot))
-            got = self._pop(queue, kind, lane, 1) if asked == 1 else self._serve(turn, asked)
+            got = self._pop(queue, group, lane, 1) if asked == 1 else self._serve(turn, asked)
             # Throttling at once spares a later lease a whole round of exhausted tenants.
             if has_limit and not allowance.spend(slot, got) and queue.lanes:
                 self._throttle(queue)
@@ -96,35 +97,35 @@ class Turns:
         left, rounds = wanted, 1
         served: set[int] = set()
         while turn:
-            queue, kind, lane = turn
+            queue, group, lane = turn
             if lane in served:
                 rounds = 1 if self._is_contended and len(served) > 1 else left // len(served) or 1
                 served.clear()
             served.add(lane)
-            left -= self._pop(queue, kind, lane, rounds)
+            left -= self._pop(queue, group, lane, rounds)
             turn = self._next_lane(queue, lane) if left else None
         return wanted - left
 
-    def _pop(self, queue: TenantQueue, kind: Kind, lane: int, most: int) -> int:
+    def _pop(self, queue: TenantQueue, group: LaneGroup, lane: int, most: int) -> int:
         """Takes up to `most` executions from a lane whose limits admit at least one. Returns their number."""
         allowance = self._allowance
-        is_limited = kind.handler_slot in allowance.limited
+        is_limited = group.handler_slot in allowance.limited
         if most > 1:
             most = min(most, len(queue.lanes[lane]) // ENTRY_BYTES)
             if is_limited:
-                most = min(most, allowance.left(kind.handler_slot))
-            if kind.concurrency_limit:
-                most = min(most, allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate))
-        if kind.concurrency_limit:
+                most = min(most, allowance.left(group.handler_slot))
+            if group.concurrency_limit:
+                most = min(most, allowance.key_left(lane & KEY_MASK, group.concurrency_limit, group.rate))
+        if group.concurrency_limit:
             # The turn of a key that many tenants share takes ten times as long as others.
             self._allow_preemption()
             allowance.spend(key_slot(lane & KEY_MASK), most)
             self._is_contended = True
         if is_limited:
-            allowance.spend(kind.handler_slot, most)
+            allowance.spend(group.handler_slot, most)
             self._is_contended = True
-        self.taken.append(self._ready.pop(queue, kind, lane, most))
-        if kind.rate and not allowance.take_tokens(lane & KEY_MASK, kind.rate, most) and lane in queue.lanes:
+        self.taken.append(self._ready.pop(queue, group, lane, most))
+        if group.rate and not allowance.take_tokens(lane & KEY_MASK, group.rate, most) and lane in queue.lanes:
             self._ready.throttle_lane(queue, lane)
         self.last_lanes[queue.tenant] = lane
         return most
@@ -139,8 +140,9 @@ class Turns:
         position, misses = self.last - 1 if self.used else self.last, 0
         while True:
             # Any number of tenants may have only barred lanes. The loop tries tenants one by one at first. Once it has
-            # missed as often as there are unbarred kinds, it is cheaper to look up each such kind's next tenant.
-            skips = self._barred and misses >= min(len(ready.kinds) - len(self._barred), ready.open_tenants.size)
+            # missed as often as there are unbarred lane groups, it is cheaper to look up each such lane group's next
+            # tenant.
+            skips = self._barred and misses >= min(len(ready.groups) - len(self._barred), ready.open_tenants.size)
             tenant = None
             if ready.open_tenants.size:
                 tenant = self._next_unbarred(position) if skips else ready.open_tenants.after(position)
@@ -157,13 +159,13 @@ class Turns:
 
     @cached_property
     def _candidates(self) -> list[int]:
-        """The sorted ids of the kinds that are not barred. Kinds that are barred or run out later may stay in it."""
-        return sorted([number for number, kind in self._ready.kinds.items() if kind not in self._barred])
+        """The sorted ids of the unbarred lane groups. Those that are barred or run out later may stay in it."""
+        return sorted([number for number, group in self._ready.groups.items() if group not in self._barred])
 
     def _next_unbarred(self, position: int) -> int | None:
-        present, kinds = self._ready.kinds, self._candidates
-        kinds[:] = [number for number in kinds if number in present and present[number] not in self._barred]
-        found = [tenant for kind in kinds if (tenant := self._ready.next_tenant_with(kind, position)) is not None]
+        present, groups = self._ready.groups, self._candidates
+        groups[:] = [number for number in groups if number in present and present[number] not in self._barred]
+        found = [tenant for group in groups if (tenant := self._ready.next_tenant_with(group, position)) is not None]
         return min(found, key=partial(order_after, position), default=None)
 
     def _next_lane(self, queue: TenantQueue, lane: int) -> Turn | None:
@@ -175,23 +177,26 @@ class Turns:
             if not queue.open_lanes.size:
                 break
             position, lane = lane, queue.open_lanes.after(lane)
-            if (kind := ready.kinds[lane >> KEY_BITS]) in self._barred:
-                # Lanes are sorted by kind, so this jumps to the next kind that is not barred. Once the search has
-                # wrapped around twice, it has tried every lane.
-                kinds = self._candidates
-                index = bisect_right(kinds, lane >> KEY_BITS)
-                wraps += (lane <= position) + (index == len(kinds))
-                if wraps > 1 or not kinds:
+            if (group := ready.groups[lane >> KEY_BITS]) in self._barred:
+                # Lanes are sorted by lane group, so this jumps to the next lane group that is not barred. Once the
+                # search has wrapped around twice, it has tried every lane.
+                groups = self._candidates
+                index = bisect_right(groups, lane >> KEY_BITS)
+                wraps += (lane <= position) + (index == len(groups))
+                if wraps > 1 or not groups:
                     break
-                lane = (kinds[index % len(kinds)] << KEY_BITS) - 1
-            elif kind.handler_slot in allowance.limited and not allowance.left(kind.handler_slot):
-                self._barred.add(kind)
-                ready.throttled_kinds.add(kind)
-                self._wait(kind.handler_slot, (ready.unthrottle_kind, lane >> KEY_BITS))
-            elif kind.concurrency_limit and allowance.key_left(lane & KEY_MASK, kind.concurrency_limit, kind.rate) <= 0:
+                lane = (groups[index % len(groups)] << KEY_BITS) - 1
+            elif group.handler_slot in allowance.limited and not allowance.left(group.handler_slot):
+                self._barred.add(group)
+                ready.throttled_groups.add(group)
+                self._wait(group.handler_slot, (ready.unthrottle_group, lane >> KEY_BITS))
+            elif (
+                group.concurrency_limit
+                and allowance.key_left(lane & KEY_MASK, group.concurrency_limit, group.rate) <= 0
+            ):
                 ready.throttle_lane(queue, lane)
             else:
-                return queue, kind, lane
+                return queue, group, lane
         return None
 
 

@@ -1,6 +1,6 @@
 """The ready executions of one priority of a queue, by tenant and lane, with an index of those that a lease may take.
 
-A lease that finds a limit exhausted *throttles* what the limit blocks: a tenant for a tenant's limit, a `Kind` of lanes
+A lease that finds a limit exhausted *throttles* what the limit blocks: a tenant for a tenant's limit, a `LaneGroup`
 for a handler's limit, and a lane for a concurrency key. Later leases then do not visit it. Invariant: a lease skips
 only what it could not have taken anyway. So a replica that has just started, and has throttled less, grants the same
 leases.
@@ -25,16 +25,16 @@ from raftsched.state.scheduler.ring import Ring
 # If more tenants than this have a lane with one concurrency key, or wait for it, their lanes are opened only when their
 # turns come (eased_lanes.py). A lease may have to throttle this many lanes for each key that is exhausted.
 MOST_OPEN_SHARERS = 4
-_CACHED_GROUPS = 1_000
-# Few leases need `Kind.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond this
-# many tenants or lanes that would take too long, and they are updated at each change instead.
+_CACHED_WORKER_GROUPS = 1_000
+# Few leases need `LaneGroup.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond
+# this many tenants or lanes that would take too long, and they are updated at each change instead.
 MOST_ON_DEMAND = 2_048
 # Further tenant queues and rings are hidden from the garbage collector, which costs about a microsecond each.
 MOST_TRACKED = 1_024
 
 
 @dataclass(slots=True, eq=False)
-class Kind:
+class LaneGroup:
     """The lanes of all tenants with one handler, namespace, and limit and rate per key. A worker runs all or none."""
 
     # The id of its lane without a concurrency key. All tenants share this one object, which saves cache misses.
@@ -50,9 +50,9 @@ class Kind:
     throttled_count: int = 0
     # The number of its lane ids in `TenantQueues.eased_lanes`.
     eased_count: int = 0
-    # Together these hold every unthrottled tenant with an open lane of this kind, and possibly other tenants. Adding to
-    # a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND members.
-    # `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
+    # Together these hold every unthrottled tenant with an open lane of this lane group, and possibly other tenants.
+    # Adding to a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND
+    # members. `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
 
@@ -60,7 +60,7 @@ class Kind:
 class TenantQueue:
     """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key.
 
-    Invariant: no field, and no field of a Kind, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
+    Invariant: no field, and no field of a LaneGroup, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
     """
 
     __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant", "throttled_lanes")
@@ -72,14 +72,14 @@ class TenantQueue:
         self.open_lanes = Ring()
         # The other lanes; None if there is none.
         self.throttled_lanes: Ring | None = None
-        # The number of executions in the open lanes, by kind. Holds no zeros. None until the tenant is first
+        # The number of executions in the open lanes, by lane group. Holds no zeros. None until the tenant is first
         # throttled, or has more than MOST_ON_DEMAND lanes.
-        self.open_counts: dict[Kind, int] | None = None
+        self.open_counts: dict[LaneGroup, int] | None = None
         self.is_throttled = False
 
-    def has_open(self, kind_id: int) -> bool:
-        """Whether a lane of this kind is open."""
-        return self.open_lanes.size > 0 and self.open_lanes.after((kind_id << KEY_BITS) - 1) >> KEY_BITS == kind_id
+    def has_open(self, group_id: int) -> bool:
+        """Whether a lane of this lane group is open."""
+        return self.open_lanes.size > 0 and self.open_lanes.after((group_id << KEY_BITS) - 1) >> KEY_BITS == group_id
 
 
 # The throttled lanes of a whole ready queue, as (their priority's TenantQueues, lane id), by the slot of their
@@ -90,13 +90,13 @@ ByKey = dict[int, set[tuple["TenantQueues", int]]]
 class TenantQueues:
     """All tenant queues of one priority of a queue.
 
-    The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies.
+    The core thread changes it. Other threads may read tenants, lane groups and lanes, but iterate only over copies.
     """
 
     def __init__(
         self,
         queue: int,
-        new_kind: Callable[[int], Kind],
+        new_group: Callable[[int], LaneGroup],
         full: set[tuple[TenantQueue, int]],
         by_key: ByKey,
         leased: Mapping[int, int],
@@ -104,77 +104,79 @@ class TenantQueues:
         self.queue = queue
         # The number of leased executions by slot (limits.py).
         self._leased = leased
-        self._new_kind = new_kind
+        self._new_group = new_group
         self._by_key = by_key
         # The lanes with at least `lanes.FULL` executions. The whole ready queue shares this set.
         self._full = full
         # By id. Both have only members with executions.
         self.tenants: dict[int, TenantQueue] = {}
-        self.kinds: dict[int, Kind] = {}
-        # The keys of `kinds` by the slot of their handler. No set is empty.
-        self.kinds_by_handler: dict[int, set[int]] = {}
+        self.groups: dict[int, LaneGroup] = {}
+        # The keys of `groups` by the slot of their handler. No set is empty.
+        self.groups_by_handler: dict[int, set[int]] = {}
         # The tenants that have an open lane and are not throttled.
         self.open_tenants = Ring()
         # The tenants that have a throttled lane and are not throttled.
         self.waiting_tenants = Ring()
-        self.throttled_kinds: set[Kind] = set()
+        self.throttled_groups: set[LaneGroup] = set()
         # By lane id: the tenants whose lane with that id is throttled. No ring is empty.
         self.throttled_lanes: dict[int, Ring] = {}
         # The keys of `throttled_lanes` that may have capacity again, but have too many tenants to unthrottle at once.
         self.eased_lanes = Ring()
-        # Kinds whose eased lanes a lease has searched in vain. Invariant: each eased lane of such a kind belongs to a
-        # throttled tenant, or its key is exhausted. Leases and `leasable` therefore ignore these lanes.
-        self.searched_kinds: set[Kind] = set()
-        # Caches `foreign_kinds` until a kind comes or goes.
-        self._foreign: dict[HandlerSet, set[Kind]] = {}
+        # Lane groups whose eased lanes a lease has searched in vain. Invariant: each eased lane of such a lane group
+        # belongs to a throttled tenant, or its key is exhausted. Leases and `leasable` therefore ignore these lanes.
+        self.searched_groups: set[LaneGroup] = set()
+        # Caches `foreign_groups` until a lane group comes or goes.
+        self._foreign: dict[HandlerSet, set[LaneGroup]] = {}
         # By id of a lane with a concurrency key: about how many tenants have it, and never more. Holds no zeros.
         # Lanes that arrive while there is only one tenant are not counted.
         self._sharers: dict[int, int] = {}
         untrack(self._sharers)
 
-    def foreign_kinds(self, handlers: HandlerSet) -> set[Kind]:
-        """Returns the kinds that a worker with these handlers cannot run."""
+    def foreign_groups(self, handlers: HandlerSet) -> set[LaneGroup]:
+        """Returns the lane groups that a worker with these handlers cannot run."""
         if (found := self._foreign.get(handlers)) is None:
-            if len(self._foreign) >= _CACHED_GROUPS:
+            if len(self._foreign) >= _CACHED_WORKER_GROUPS:
                 self._foreign.clear()
-            found = {kind for kind in self.kinds.values() if not handlers.takes(kind.handler, kind.namespace)}
+            found = {group for group in self.groups.values() if not handlers.takes(group.handler, group.namespace)}
             self._foreign[handlers] = found
         return found
 
     def leasable(self, handlers: HandlerSet) -> int:
         """Counts the unthrottled executions for these handlers. An eased lane counts as many as its key's limit."""
-        barred, count = self.foreign_kinds(handlers) | self.throttled_kinds, 0
-        for kind in self.kinds.values():
-            if kind not in barred:
-                count += kind.count - kind.throttled_count
-                if kind.eased_count and kind not in self.searched_kinds:
-                    count += min(kind.throttled_count, kind.eased_count * kind.concurrency_limit)
+        barred, count = self.foreign_groups(handlers) | self.throttled_groups, 0
+        for group in self.groups.values():
+            if group not in barred:
+                count += group.count - group.throttled_count
+                if group.eased_count and group not in self.searched_groups:
+                    count += min(group.throttled_count, group.eased_count * group.concurrency_limit)
         return count
 
-    def next_tenant_with(self, kind_id: int, position: int) -> int | None:
-        """Returns the next member of `open_tenants` after `position` that has an open lane of this kind."""
-        kind = self.kinds[kind_id]
-        while kind.unsorted_tenants:
-            if (tenant := kind.unsorted_tenants.pop()) in self.tenants and tenant not in kind.tenants:
-                kind.tenants.add(tenant)
-        while kind.tenants.size:
-            if (tenant := kind.tenants.after(position)) in self.open_tenants and self.tenants[tenant].has_open(kind_id):
+    def next_tenant_with(self, group_id: int, position: int) -> int | None:
+        """Returns the next member of `open_tenants` after `position` that has an open lane of this lane group."""
+        group = self.groups[group_id]
+        while group.unsorted_tenants:
+            if (tenant := group.unsorted_tenants.pop()) in self.tenants and tenant not in group.tenants:
+                group.tenants.add(tenant)
+        while group.tenants.size:
+            if (tenant := group.tenants.after(position)) in self.open_tenants and self.tenants[tenant].has_open(
+                group_id
+            ):
                 return tenant
-            kind.tenants.remove(tenant)
+            group.tenants.remove(tenant)
         return None
 
     # --- executions ---
 
     def add(self, runs: Runs) -> None:
-        kind = self.kinds.get(runs.kind) or self._add_kind(runs.kind)
-        kind.count += runs.size
-        tenants, keyless, long_bytes = self.tenants, kind.keyless_lane, min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        group = self.groups.get(runs.group) or self._add_group(runs.group)
+        group.count += runs.size
+        tenants, keyless, long_bytes = self.tenants, group.keyless_lane, min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
         for tenant, key, more in zip(runs.tenants, runs.keys, runs.entries, strict=True):
             queue, lane = tenants.get(tenant) or self._add_tenant(tenant), keyless | key if key else keyless
             is_new = (entries := queue.lanes.get(lane)) is None
             if entries is None:
                 entries = more
-                self._open(queue, kind, lane)
+                self._open(queue, group, lane)
             elif entries[-ENTRY_BYTES:] < more:
                 entries += more
             else:
@@ -185,17 +187,17 @@ class TenantQueues:
                     self._full.add((queue, lane))
             queue.lanes[lane] = entries
             if not is_new and queue.throttled_lanes and lane in queue.throttled_lanes:
-                kind.throttled_count += len(more) // ENTRY_BYTES
+                group.throttled_count += len(more) // ENTRY_BYTES
             elif queue.open_counts is not None:
-                self._count_open(queue, kind, len(more) // ENTRY_BYTES)
-            if is_new and kind.concurrency_limit:
-                self._add_keyed(queue, kind, lane, key)
+                self._count_open(queue, group, len(more) // ENTRY_BYTES)
+            if is_new and group.concurrency_limit:
+                self._add_keyed(queue, group, lane, key)
 
-    def _add_kind(self, kind_id: int) -> Kind:
-        kind = self.kinds[kind_id] = self._new_kind(kind_id)
-        self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(kind_id)
+    def _add_group(self, group_id: int) -> LaneGroup:
+        group = self.groups[group_id] = self._new_group(group_id)
+        self.groups_by_handler.setdefault(group.handler_slot, set()).add(group_id)
         self._foreign.clear()
-        return kind
+        return group
 
     def _add_tenant(self, tenant: int) -> TenantQueue:
         queue = self.tenants[tenant] = TenantQueue(tenant)
@@ -204,29 +206,29 @@ class TenantQueues:
             queue.open_lanes.untrack()
         return queue
 
-    def _add_keyed(self, queue: TenantQueue, kind: Kind, lane: int, key: int) -> None:
+    def _add_keyed(self, queue: TenantQueue, group: LaneGroup, lane: int, key: int) -> None:
         """Accounts for a new, open lane that has a concurrency key."""
         if len(queue.lanes) > MOST_ON_DEMAND:
             self._open_counts(queue)
         sharers = 0
         if len(self.tenants) > 1:
             sharers = self._sharers[lane] = self._sharers.get(lane, 0) + 1
-        if kind.concurrency_limit <= self._leased.get(key_slot(key), 0):
+        if group.concurrency_limit <= self._leased.get(key_slot(key), 0):
             self.throttle_lane(queue, lane)
         elif sharers > MOST_OPEN_SHARERS:
             self.throttle_lane(queue, lane)
             self._ease(lane)
 
-    def pop(self, queue: TenantQueue, kind: Kind, lane: int, count: int) -> Entries:
+    def pop(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
         """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
         entries, size = queue.lanes[lane], count * ENTRY_BYTES
-        kind.count -= count
+        group.count -= count
         if queue.open_counts is not None:
-            self._count_open(queue, kind, -count)
+            self._count_open(queue, group, -count)
         if self._full and len(entries) - size < lanes.FULL * ENTRY_BYTES:
             self._full.discard((queue, lane))
         if len(entries) == size:
-            self._drop(queue, kind, lane)
+            self._drop(queue, group, lane)
             return entries
         taken = entries[:size]
         if isinstance(entries, bytes):
@@ -240,69 +242,69 @@ class TenantQueues:
         if (queue := self.tenants.get(tenant)) is None or lane not in queue.lanes:
             raise ImpossibleState("an execution is PENDING but not in the ready queue")
         queue.lanes[lane], removed = lanes.without(queue.lanes[lane], unwanted)
-        kind, count = self.kinds[lane >> KEY_BITS], len(removed) // ENTRY_BYTES
-        kind.count -= count
+        group, count = self.groups[lane >> KEY_BITS], len(removed) // ENTRY_BYTES
+        group.count -= count
         if lane in queue.open_lanes:
-            self._count_open(queue, kind, -count)
+            self._count_open(queue, group, -count)
         else:
-            kind.throttled_count -= count
+            group.throttled_count -= count
             if not queue.lanes[lane]:
                 self.unthrottle_lane(queue, lane)
         if len(queue.lanes[lane]) < lanes.FULL * ENTRY_BYTES:
             self._full.discard((queue, lane))
         if not queue.lanes[lane]:
-            self._drop(queue, kind, lane)
+            self._drop(queue, group, lane)
         return removed
 
-    def _drop(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
-        """Drops an open lane that has run empty, and its tenant queue and its kind if they have no other."""
+    def _drop(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
+        """Drops an open lane that has run empty, and its tenant queue and its lane group if they have no other."""
         del queue.lanes[lane]
-        self._close(queue, kind, lane)
-        if kind.concurrency_limit and (sharers := self._sharers.pop(lane, 0)) > 1:
+        self._close(queue, group, lane)
+        if group.concurrency_limit and (sharers := self._sharers.pop(lane, 0)) > 1:
             self._sharers[lane] = sharers - 1
         if not queue.lanes:
             del self.tenants[queue.tenant]
-        if not kind.count:
-            self._forget_kind(lane >> KEY_BITS)
+        if not group.count:
+            self._forget_group(lane >> KEY_BITS)
 
-    def _forget_kind(self, kind_id: int) -> None:
-        kind = self.kinds.pop(kind_id)
-        self.kinds_by_handler[kind.handler_slot].remove(kind_id)
-        if not self.kinds_by_handler[kind.handler_slot]:
-            del self.kinds_by_handler[kind.handler_slot]
-        self.throttled_kinds.discard(kind)
-        self.searched_kinds.discard(kind)
+    def _forget_group(self, group_id: int) -> None:
+        group = self.groups.pop(group_id)
+        self.groups_by_handler[group.handler_slot].remove(group_id)
+        if not self.groups_by_handler[group.handler_slot]:
+            del self.groups_by_handler[group.handler_slot]
+        self.throttled_groups.discard(group)
+        self.searched_groups.discard(group)
         self._foreign.clear()
 
-    def _open(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+    def _open(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
         if not queue.open_lanes.size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
         queue.open_lanes.add(lane)
-        if len(kind.unsorted_tenants) < MOST_ON_DEMAND:
-            kind.unsorted_tenants.add(queue.tenant)
-        elif queue.tenant not in kind.unsorted_tenants and queue.tenant not in kind.tenants:
-            kind.tenants.add(queue.tenant)
+        if len(group.unsorted_tenants) < MOST_ON_DEMAND:
+            group.unsorted_tenants.add(queue.tenant)
+        elif queue.tenant not in group.unsorted_tenants and queue.tenant not in group.tenants:
+            group.tenants.add(queue.tenant)
 
-    def _close(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+    def _close(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
         queue.open_lanes.remove(lane)
-        if kind.tenants.size and not queue.has_open(lane >> KEY_BITS) and queue.tenant in kind.tenants:
-            kind.tenants.remove(queue.tenant)
+        if group.tenants.size and not queue.has_open(lane >> KEY_BITS) and queue.tenant in group.tenants:
+            group.tenants.remove(queue.tenant)
         if not queue.open_lanes.size and not queue.is_throttled:
             self.open_tenants.remove(queue.tenant)
 
     # --- throttling ---
 
-    def _count_open(self, queue: TenantQueue, kind: Kind, by: int) -> None:
+    def _count_open(self, queue: TenantQueue, group: LaneGroup, by: int) -> None:
         if queue.open_counts is not None:
-            add_count(queue.open_counts, kind, by)
+            add_count(queue.open_counts, group, by)
         if queue.is_throttled:
-            kind.throttled_count += by
+            group.throttled_count += by
 
-    def _open_counts(self, queue: TenantQueue) -> dict[Kind, int]:
+    def _open_counts(self, queue: TenantQueue) -> dict[LaneGroup, int]:
         if queue.open_counts is None:
             queue.open_counts = {}
             for lane in queue.open_lanes.members():
-                add_count(queue.open_counts, self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES)
+                add_count(queue.open_counts, self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES)
         return queue.open_counts
 
     def throttle_tenant(self, queue: TenantQueue) -> None:
@@ -311,8 +313,8 @@ class TenantQueues:
             self.open_tenants.remove(queue.tenant)
         if queue.throttled_lanes:
             self.waiting_tenants.remove(queue.tenant)
-        for kind, count in self._open_counts(queue).items():
-            kind.throttled_count += count
+        for group, count in self._open_counts(queue).items():
+            group.throttled_count += count
 
     def unthrottle_tenant(self, tenant: int) -> None:
         if (queue := self.tenants.get(tenant)) is None or not queue.is_throttled:
@@ -322,14 +324,14 @@ class TenantQueues:
             self.open_tenants.add(tenant)
         if queue.throttled_lanes:
             self.waiting_tenants.add(tenant)
-            self.searched_kinds.clear()
-        for kind, count in self._open_counts(queue).items():
-            kind.throttled_count -= count
-            kind.unsorted_tenants.add(tenant)
+            self.searched_groups.clear()
+        for group, count in self._open_counts(queue).items():
+            group.throttled_count -= count
+            group.unsorted_tenants.add(tenant)
 
-    def unthrottle_kind(self, kind: int) -> None:
-        if kind in self.kinds:
-            self.throttled_kinds.discard(self.kinds[kind])
+    def unthrottle_group(self, group: int) -> None:
+        if group in self.groups:
+            self.throttled_groups.discard(self.groups[group])
 
     def throttle_lane(self, queue: TenantQueue, lane: int) -> None:
         if (waiting := self.throttled_lanes.get(lane)) is None:
@@ -338,7 +340,7 @@ class TenantQueues:
                 waiting.untrack()
             self._by_key.setdefault(key_slot(lane & KEY_MASK), set()).add((self, lane))
         waiting.add(queue.tenant)
-        kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
+        group, count = self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
         if queue.throttled_lanes is None:
             queue.throttled_lanes = Ring()
             if len(self.tenants) > MOST_TRACKED:
@@ -346,9 +348,9 @@ class TenantQueues:
             if not queue.is_throttled:
                 self.waiting_tenants.add(queue.tenant)
         queue.throttled_lanes.add(lane)
-        self._close(queue, kind, lane)
-        self._count_open(queue, kind, -count)
-        kind.throttled_count += count
+        self._close(queue, group, lane)
+        self._count_open(queue, group, -count)
+        group.throttled_count += count
 
     def unthrottle_lane(self, queue: TenantQueue, lane: int) -> None:
         if (waiting := self.throttled_lanes[lane]).size > 1:
@@ -361,10 +363,10 @@ class TenantQueues:
             with_key.remove((self, lane))
             if not with_key:
                 del self._by_key[slot]
-        kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
-        self._open(queue, kind, lane)
-        self._count_open(queue, kind, count)
-        kind.throttled_count -= count
+        group, count = self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
+        self._open(queue, group, lane)
+        self._count_open(queue, group, count)
+        group.throttled_count -= count
         if queue.throttled_lanes and queue.throttled_lanes.size > 1:
             queue.throttled_lanes.remove(lane)
         else:
@@ -381,11 +383,11 @@ class TenantQueues:
             self.unthrottle_lane(self.tenants[tenant], lane)
 
     def _ease(self, lane: int) -> None:
-        self.searched_kinds.discard(kind := self.kinds[lane >> KEY_BITS])
+        self.searched_groups.discard(group := self.groups[lane >> KEY_BITS])
         if lane not in self.eased_lanes:
             self.eased_lanes.add(lane)
-            kind.eased_count += 1
+            group.eased_count += 1
 
     def end_easing(self, lane: int) -> None:
         self.eased_lanes.remove(lane)
-        self.kinds[lane >> KEY_BITS].eased_count -= 1
+        self.groups[lane >> KEY_BITS].eased_count -= 1

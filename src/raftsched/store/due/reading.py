@@ -1,6 +1,6 @@
 """Reads the due index of any level, from a view or from the writer. Bounds on due times are inclusive.
 
-spans.py defines entries, spans, chunks and positions.
+ranges.py defines entries, ranges, chunks and positions.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import numpy as np
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Records
 from raftsched.store.cursors import seek_back
-from raftsched.store.due import spans
-from raftsched.store.due.spans import POSITION, SPAN, SPAN_BYTES, Entries, Span
+from raftsched.store.due import ranges
+from raftsched.store.due.ranges import DUE_RANGE, POSITION, RANGE_BYTES, DueRange, Entries
 from raftsched.store.environment import Reads
 
 # Later than every due time, even one to which jitter or a backoff was added.
@@ -38,9 +38,9 @@ def only_retries_before_ms(reader: Reads, shards: Iterable[int], until_ms: int) 
     """
     for shard in shards:
         for number, chunk in enumerate(_chunks(reader, shard, b"", until_ms)):
-            kinds = chunk[spans.KINDS]
-            if rest := kinds.lstrip(rows.DUE_RETRY) if number < _RETRY_CHUNKS else kinds:
-                until_ms = min(until_ms, keys.due_ms_of(chunk[-len(rest) * SPAN_BYTES :]))
+            entry_types = chunk[ranges.ENTRY_TYPES]
+            if rest := entry_types.lstrip(rows.DUE_RETRY) if number < _RETRY_CHUNKS else entry_types:
+                until_ms = min(until_ms, keys.due_ms_of(chunk[-len(rest) * RANGE_BYTES :]))
                 break
     return until_ms
 
@@ -49,7 +49,7 @@ def last_ms(reader: Reads) -> int | None:
     """Returns the latest due time; None if the index is empty."""
     cursor = reader.cursor(reader.tables.due)
     ends = (keys.due_until(shard, NEVER_MS) for shard in range(keys.SHARDS))
-    tails = [spans.chunk_of(*cursor.item())[-SPAN_BYTES:] for end in ends if seek_back(cursor, end)]
+    tails = [ranges.chunk_of(*cursor.item())[-RANGE_BYTES:] for end in ends if seek_back(cursor, end)]
     return max(map(keys.due_ms_of, tails), default=None)
 
 
@@ -57,34 +57,34 @@ def contains(reader: Reads, key: bytes) -> bool:
     cursor = reader.cursor(reader.tables.due)
     if not seek_back(cursor, key):
         return False
-    (span,) = spans.each(_from_key(spans.chunk_of(*cursor.item()), key)[:SPAN_BYTES])
+    (due_range,) = ranges.each(_from_key(ranges.chunk_of(*cursor.item()), key)[:RANGE_BYTES])
     job = keys.unpack_id(key[keys.DUE_JOB])
-    return job in span.jobs and span.key_of(job) == key
+    return job in due_range.jobs and due_range.key_of(job) == key
 
 
-def each_span(reader: Reads, shard: int, start: bytes = b"") -> Iterator[Span]:
-    """Yields a shard's entries from the position `start` on, as spans."""
+def each_range(reader: Reads, shard: int, start: bytes = b"") -> Iterator[DueRange]:
+    """Yields a shard's entries from the position `start` on, as ranges."""
     for chunk in _chunks(reader, shard, start, NEVER_MS):
-        yield from spans.each(chunk)
+        yield from ranges.each(chunk)
 
 
-def spans_until(reader: Reads, shard: int, until_ms: int) -> Records:
-    """Returns all spans of a shard that are due by `until_ms`."""
-    found = np.frombuffer(b"".join(_chunks(reader, shard, b"", until_ms)), SPAN)
+def ranges_until(reader: Reads, shard: int, until_ms: int) -> Records:
+    """Returns all ranges of a shard that are due by `until_ms`."""
+    found = np.frombuffer(b"".join(_chunks(reader, shard, b"", until_ms)), DUE_RANGE)
     return found[: np.count_nonzero(found["due_ms"] <= until_ms)]
 
 
 def oldest(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, limit: int) -> Entries:
     """Returns the shards' first `limit` entries from the position `start` to the time `until_ms`, in firing order."""
-    found = np.frombuffer(b"".join(oldest_chunks(reader, shards, start, until_ms, limit)), SPAN)
-    return spans.unpack(found.take(oldest_among(found, until_ms, limit))).at(slice(limit))
+    found = np.frombuffer(b"".join(oldest_chunks(reader, shards, start, until_ms, limit)), DUE_RANGE)
+    return ranges.unpack(found.take(oldest_among(found, until_ms, limit))).at(slice(limit))
 
 
 def oldest_among(found: Records, until_ms: int, limit: int) -> arrays.Ints:
-    """Returns the indexes of the spans that have the first `limit` entries due by `until_ms`, in firing order."""
+    """Returns the indexes of the ranges that have the first `limit` entries due by `until_ms`, in firing order."""
     if len(due := (arrays.ints(found["due_ms"]) <= until_ms).nonzero()[0]) <= 1:
         return due
-    order = spans.firing_order(found)[: len(due)]
+    order = ranges.firing_order(found)[: len(due)]
     return order[: arrays.ints(found["size"])[order].cumsum().searchsorted(limit) + 1]
 
 
@@ -107,7 +107,7 @@ def oldest_chunks(reader: Reads, shards: Iterable[int], start: bytes, until_ms: 
             break
         found.append(chunk)
         if following := next(later, b""):
-            heapq.heappush(heads, (following[POSITION], sum(chunk[spans.SIZES]), following, later))
+            heapq.heappush(heads, (following[POSITION], sum(chunk[ranges.SIZES]), following, later))
     return sorted(found)
 
 
@@ -118,23 +118,23 @@ def _chunks(reader: Reads, shard: int, start: bytes, until_ms: int) -> Iterator[
     # Unless `start` is the lowest position, it may lie within the preceding chunk.
     has_row = (any(start) and seek_back(cursor, first)) or cursor.set_range(first)
     while has_row and (key := cursor.key()) < end:
-        chunk = spans.chunk_of(key, cursor.value())
+        chunk = ranges.chunk_of(key, cursor.value())
         if rest := chunk if key >= first else _cut_at(chunk, first):
             yield rest
         has_row = cursor.next()
 
 
 def _from_key(chunk: bytes, key: bytes) -> bytes:
-    """Returns the chunk from the last span that begins at or before `key`. There must be one."""
-    count = bisect_right(range(0, len(chunk), SPAN_BYTES), key, key=lambda at: chunk[at : at + keys.DUE_BYTES])
-    return chunk[(count - 1) * SPAN_BYTES :]
+    """Returns the chunk from the last range that begins at or before `key`. There must be one."""
+    count = bisect_right(range(0, len(chunk), RANGE_BYTES), key, key=lambda at: chunk[at : at + keys.DUE_BYTES])
+    return chunk[(count - 1) * RANGE_BYTES :]
 
 
 def _cut_at(chunk: bytes, key: bytes) -> bytes:
     """Returns a chunk that begins before `key` without its entries before `key`."""
     chunk = _from_key(chunk, key)
-    span = next(spans.each(chunk))
-    if span.key_of(span.jobs[-1]) < key:
-        return chunk[SPAN_BYTES:]
-    kept = span.jobs[bisect_left(span.jobs, key, key=span.key_of) :]
-    return span.key_of(kept.start) + span.kind + bytes((len(kept),)) + chunk[SPAN_BYTES:]
+    due_range = next(ranges.each(chunk))
+    if due_range.key_of(due_range.jobs[-1]) < key:
+        return chunk[RANGE_BYTES:]
+    kept = due_range.jobs[bisect_left(due_range.jobs, key, key=due_range.key_of) :]
+    return due_range.key_of(kept.start) + due_range.entry_type + bytes((len(kept),)) + chunk[RANGE_BYTES:]

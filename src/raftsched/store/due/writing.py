@@ -1,6 +1,6 @@
 """Changes the due index. Every change reads the chunks concerned as one array, edits it, and writes them back.
 
-spans.py defines entries, spans and chunks.
+ranges.py defines entries, ranges and chunks.
 """
 
 from bisect import bisect_left
@@ -11,14 +11,14 @@ import numpy as np
 
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
-from raftsched.store.due import reading, spans
+from raftsched.store.due import ranges, reading
+from raftsched.store.due.ranges import CHUNK_RANGES, DUE_RANGE, PACKED, RANGE_BYTES, Entries, Packed
 from raftsched.store.due.reading import NEVER_MS
-from raftsched.store.due.spans import CHUNK_SPANS, PACKED, SPAN, SPAN_BYTES, Entries, Packed
 from raftsched.store.writer import Writer
 
-# Makes a key as long as a span, so that it sorts after a span with that key.
-_AFTER_KEY = b"\xff" * (SPAN_BYTES - keys.DUE_BYTES)
-_CHUNK_BYTES = CHUNK_SPANS * SPAN_BYTES
+# Makes a key as long as a range, so that it sorts after a range with that key.
+_AFTER_KEY = b"\xff" * (RANGE_BYTES - keys.DUE_BYTES)
+_CHUNK_BYTES = CHUNK_RANGES * RANGE_BYTES
 _SHARD_ENDS = {keys.due_shard(shard): keys.due_shard(shard + 1) for shard in range(keys.SHARDS)}
 
 
@@ -32,7 +32,7 @@ class DueIndex:
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
         self._table = writer.tables.due
-        # The staged changes: stored keys to remove, and then keys to add, with their kinds. Empty between commands.
+        # The staged changes: stored keys to remove, and then keys to add, with their types. Empty between commands.
         self._removed: set[bytes] = set()
         self._added: dict[bytes, bytes] = {}
         # Each shard's earliest due time, or NEVER_MS. Invariant: it is exact unless the shard's prefix is in `_stale`.
@@ -47,8 +47,8 @@ class DueIndex:
         due_ms = min(map(self._heads_ms().__getitem__, shards), default=NEVER_MS)
         return None if due_ms == NEVER_MS else due_ms
 
-    def put(self, key: bytes, kind: bytes) -> None:
-        self._added[key] = kind
+    def put(self, key: bytes, entry_type: bytes) -> None:
+        self._added[key] = entry_type
         self._writer.written_rows += 1
 
     def remove(self, key: bytes) -> bool:
@@ -69,16 +69,18 @@ class DueIndex:
             self._extract(sorted(self._removed))
             self._removed.clear()
         if self._added:
-            singles = np.array(sorted(key + kind + spans.ONE_ENTRY for key, kind in self._added.items()), PACKED)
-            self._insert(spans.pack(*spans.unpack(singles.view(SPAN))) if len(singles) > 1 else singles)
+            singles = np.array(
+                sorted(key + entry_type + ranges.ONE_ENTRY for key, entry_type in self._added.items()), PACKED
+            )
+            self._insert(ranges.pack(*ranges.unpack(singles.view(DUE_RANGE))) if len(singles) > 1 else singles)
             self._added.clear()
 
-    def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:
+    def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, entry_type: bytes) -> None:
         """Adds jobs, each at its time. Any order is valid, but ascending ids need the least space."""
         if len(jobs) == 1:
-            self.put(keys.due(int(jobs[0]), int(due_ms[0])), kind)
+            self.put(keys.due(int(jobs[0]), int(due_ms[0])), entry_type)
         elif len(jobs):
-            self._put_many(arrays.ints(jobs), arrays.ints(due_ms), np.zeros(len(jobs), np.int64), kind)
+            self._put_many(arrays.ints(jobs), arrays.ints(due_ms), np.zeros(len(jobs), np.int64), entry_type)
 
     def put_retries(self, jobs: Ints, executions: Ints, due_ms: Ints) -> None:
         self._put_many(jobs, due_ms, executions, rows.DUE_RETRY)
@@ -88,12 +90,12 @@ class DueIndex:
         heads_ms = self._heads_ms()
         due_shards = [shard for shard in shards if heads_ms[shard] <= until_ms]
         if not (chunks := reading.oldest_chunks(self._writer, due_shards, b"", until_ms, limit)):
-            return spans.NO_ENTRIES
-        stored = np.frombuffer(b"".join(chunks), SPAN)
+            return ranges.NO_ENTRIES
+        stored = np.frombuffer(b"".join(chunks), DUE_RANGE)
         chosen = reading.oldest_among(stored, until_ms, limit)
-        taken, rest = spans.unpack(stored.take(chosen)), _without(stored.view(PACKED), chosen)
+        taken, rest = ranges.unpack(stored.take(chosen)), _without(stored.view(PACKED), chosen)
         if len(taken.jobs) > limit:
-            taken, rest = taken.at(slice(limit)), spans.merged(rest, spans.pack(*taken.at(slice(limit, None))))
+            taken, rest = taken.at(slice(limit)), ranges.merged(rest, ranges.pack(*taken.at(slice(limit, None))))
         self._rewrite({chunk[: keys.DUE_BYTES]: chunk for chunk in chunks}, rest)
         return taken
 
@@ -114,35 +116,35 @@ class DueIndex:
             self._first_ms[int.from_bytes(prefix)] = keys.due_ms_of(cursor.key()) if has_rows else NEVER_MS
         return self._first_ms
 
-    def _put_many(self, jobs: Ints, due_ms: Ints, executions: Ints, kind: bytes) -> None:
+    def _put_many(self, jobs: Ints, due_ms: Ints, executions: Ints, entry_type: bytes) -> None:
         self.flush()
-        new = spans.pack(jobs, due_ms, executions, arrays.ints(list(kind)).repeat(len(jobs)))
+        new = ranges.pack(jobs, due_ms, executions, arrays.ints(list(entry_type)).repeat(len(jobs)))
         # Sorting by numbers first leaves little to do for the slower sort of strings.
-        fields = new.view(SPAN)
-        self._insert(spans.merged(new.take(np.lexsort((arrays.ints(fields["due_ms"]), fields["shard"])))))
+        fields = new.view(DUE_RANGE)
+        self._insert(ranges.merged(new.take(np.lexsort((arrays.ints(fields["due_ms"]), fields["shard"])))))
 
     def _insert(self, new: Packed) -> None:
-        """Adds sorted spans. None of them can fall inside a stored span, because a span has no gaps."""
+        """Adds sorted ranges. None of them can fall inside a stored range, because a range has no gaps."""
         chunks = self._chunks_for(new.tolist())
-        self._rewrite(chunks, spans.merged(np.frombuffer(b"".join(chunks.values()), PACKED), new))
+        self._rewrite(chunks, ranges.merged(np.frombuffer(b"".join(chunks.values()), PACKED), new))
 
     def _extract(self, named: Sequence[bytes]) -> Entries:
         """Removes and returns the entries with these sorted keys, which may be absent, repeated or arbitrary bytes."""
         chunks = self._chunks_for(named[: bisect_left(named, keys.due_shard(keys.SHARDS))])
         stored = np.frombuffer(b"".join(chunks.values()), PACKED)
         if not len(stored):
-            return spans.NO_ENTRIES
+            return ranges.NO_ENTRIES
         wanted = np.frombuffer(_AFTER_KEY.join(named) + _AFTER_KEY, PACKED)
-        # A key can only be in the last span that begins at or before it.
+        # A key can only be in the last range that begins at or before it.
         touched = arrays.distinct(np.maximum(stored.searchsorted(wanted) - 1, 0))
-        entries = spans.unpack(stored.take(touched).view(SPAN))
+        entries = ranges.unpack(stored.take(touched).view(DUE_RANGE))
         is_named = np.fromiter(map(set(named).__contains__, entries.due_keys()), np.bool_)
         if arrays.any_true(is_named):
-            self._rewrite(chunks, spans.merged(_without(stored, touched), spans.pack(*entries.at(~is_named))))
+            self._rewrite(chunks, ranges.merged(_without(stored, touched), ranges.pack(*entries.at(~is_named))))
         return entries.at(is_named)
 
     def _chunks_for(self, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
-        """Returns the chunks in which these sorted keys or spans belong, by key and in key order.
+        """Returns the chunks in which these sorted keys or ranges belong, by key and in key order.
 
         What precedes all chunks of its shard belongs in a new chunk, which is listed as b"" under the shard's prefix.
         """
@@ -155,21 +157,21 @@ class DueIndex:
             else:
                 has_previous = cursor.last()
             if has_previous and (key := cursor.key()) > prefix:
-                found[key] = spans.chunk_of(key, cursor.value())
+                found[key] = ranges.chunk_of(key, cursor.value())
             else:
                 found[prefix] = b""
             at = bisect_left(wanted, end, at + 1)
         return found
 
     def _rewrite(self, chunks: dict[bytes, bytes], content: Packed) -> None:
-        """Replaces the spans of `chunks` with `content`. Each span goes to the last chunk whose key is not above it.
+        """Replaces the ranges of `chunks` with `content`. Each range goes to the last chunk whose key is not above it.
 
         A chunk that grows too large is split evenly. Chunks are never joined: small ones share pages anyway. Also,
         after the clock is set back, a scan goes through the index in key order over several commands, and would miss an
         entry that moved to a row with a lower key.
         """
         packed = content.tobytes()
-        starts = (content.searchsorted(np.array(list(chunks), PACKED)) * SPAN_BYTES).tolist()
+        starts = (content.searchsorted(np.array(list(chunks), PACKED)) * RANGE_BYTES).tolist()
         deleted, written = [], []
         for (key, old), (start, stop) in zip(chunks.items(), pairwise([*starts, len(packed)]), strict=True):
             if (new := packed[start:stop]) == old:
@@ -196,6 +198,6 @@ def _without(stored: Packed, indexes: Ints) -> Packed:
 
 
 def _split(packed: bytes) -> list[bytes]:
-    count, parts = len(packed) // SPAN_BYTES, -(-len(packed) // _CHUNK_BYTES)
-    size = -(-count // parts) * SPAN_BYTES
+    count, parts = len(packed) // RANGE_BYTES, -(-len(packed) // _CHUNK_BYTES)
+    size = -(-count // parts) * RANGE_BYTES
     return [packed[at : at + size] for at in range(0, len(packed), size)]

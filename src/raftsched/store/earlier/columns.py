@@ -197,7 +197,7 @@ class Segment:
     def first_began_ms(self) -> int:
         return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
 
-    def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
+    def time_bounds_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
         """Returns a lower and an upper bound on the time of each execution's latest firing, lease, start or end.
 
         If the caller knows that no attempt ended after some time, passing it as `ended_by_ms` saves unpacking `times`.
@@ -277,11 +277,11 @@ def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
         if one.first % CHUNK + one.count <= CHUNK:
             pieces.append(one)
         else:
-            pieces += [one.part(first, end) for first, end in chunk_spans(one.first, one.end)]
+            pieces += [one.part(first, end) for first, end in chunk_ranges(one.first, one.end)]
     return pieces
 
 
-def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
+def chunk_ranges(first: int, end: int) -> Iterator[tuple[int, int]]:
     """Splits the ids from `first` to before `end` at chunk boundaries, and yields each (first, end)."""
     while first < end:
         stop = min(end, ((first >> CHUNK_BITS) + 1) << CHUNK_BITS)

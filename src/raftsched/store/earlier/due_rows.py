@@ -1,9 +1,9 @@
 """Writes the due index at levels 1 to 3. store/due/ reads these rows, and changes them from level 4 on.
 
-Each job or retry has a logical key (keys.due), and a *kind*: a one-off, a recurring job's tick, or a retry. Up to 64
-jobs with consecutive ids and the same due time share one stored row, which has the first job's key and a count. Firing
-two million jobs that are due together therefore reads only one row per 64 jobs. From level 2 on retries share rows too,
-if both their job ids and their execution ids are consecutive.
+Each job or retry has a logical key (keys.due), and a *type*: a one-off, a recurring job's tick, or a retry. Up to 64
+jobs with consecutive ids and the same due time share one stored row, which has the first job's due key and a count.
+Firing two million jobs that are due together therefore reads only one row per 64 jobs. From level 2 on retries share
+rows too, if both their job ids and their execution ids are consecutive.
 
 Callers work with logical keys, and this module maintains the shared rows. For example, removing a job from the middle
 of a shared row splits the row in two.
@@ -38,7 +38,7 @@ _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
 _OF_ONE_JOB = frozenset((rows.DUE_FIRST, rows.DUE_TICK))
 
-# A stored row as (key, value). The value is a kind byte, followed by a count if the row is shared.
+# A stored row as (key, value). The value is a type byte, followed by a count if the row is shared.
 DueRow = tuple[bytes, bytes]
 
 
@@ -46,7 +46,7 @@ DueRow = tuple[bytes, bytes]
 class Taken:
     """The due jobs and retries that were taken from the index, in order."""
 
-    # Each job's key, and the (shard, due time) prefix of its due key.
+    # Each job's packed id, and the (shard, due time) prefix of its due key.
     jobs: list[bytes] = field(default_factory=list)
     places: list[bytes] = field(default_factory=list)
     # The number of jobs from each stored row. The jobs of one row have consecutive ids.
@@ -66,7 +66,7 @@ class Taken:
                 jobs.append(key[keys.DUE_JOB])
                 places.append(key[keys.DUE_PLACE])
                 counts.append(1)
-            elif value[rows.DUE_KIND] == rows.DUE_RETRY:
+            elif value[rows.DUE_ENTRY_TYPE] == rows.DUE_RETRY:
                 first = keys.unpack_id(key[keys.DUE_EXECUTION])
                 taken.retries += range(first, first + count_of(value))
             else:
@@ -77,13 +77,13 @@ class Taken:
 
 
 class DueIndexOfLevel3(DueIndex):
-    """The `DueIndex` of levels 1 to 3. It writes each change at once, and each row has one span (due/spans.py)."""
+    """The `DueIndex` of levels 1 to 3. It writes each change at once, and each row has one range (due/ranges.py)."""
 
     def next_due_ms(self, shards: Iterable[int]) -> int | None:
         return reading.first_ms(self._writer, shards)
 
-    def put(self, key: bytes, kind: bytes) -> None:
-        self._writer.put(self._table, key, kind)
+    def put(self, key: bytes, entry_type: bytes) -> None:
+        self._writer.put(self._table, key, entry_type)
 
     def remove(self, key: bytes) -> bool:
         return bool(self.remove_many([key]))
@@ -91,18 +91,18 @@ class DueIndexOfLevel3(DueIndex):
     def remove_many(self, named: Iterable[bytes]) -> int:
         return len(remove_named(self._writer, named))
 
-    def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:
-        _put_jobs(self._writer, map(int, jobs), map(int, due_ms), kind)
+    def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, entry_type: bytes) -> None:
+        _put_jobs(self._writer, map(int, jobs), map(int, due_ms), entry_type)
 
 
-def _put_jobs(writer: Writer, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
+def _put_jobs(writer: Writer, jobs: Iterable[int], times_ms: Iterable[int], entry_type: bytes) -> None:
     """Adds jobs that are not yet in the index, each at its time.
 
     Pass ascending ids, so that the jobs can share rows.
     """
     # The value of each row, by its key.
     found: dict[bytes, bytes] = {}
-    shared = _values(kind)
+    shared = _values(entry_type)
     first = following = at_ms = 0
     for job, due_ms in chain(zip(jobs, times_ms, strict=True), [(0, 0)]):
         if job == following and due_ms == at_ms and job % keys.ADJACENT_IDS:
@@ -153,7 +153,7 @@ def put_retries(writer: Writer, failed: Iterable[Group]) -> None:
 
 
 def remove_named(writer: Writer, named: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Removes the given keys that are in the index, and returns the kind of each."""
+    """Removes the given keys that are in the index, and returns the type of each."""
     found: dict[bytes, bytes] = {}
     wanted, at = sorted(set(named)), 0
     cursor = writer.cursor(writer.tables.due)
@@ -169,7 +169,7 @@ def remove_named(writer: Writer, named: Iterable[bytes]) -> dict[bytes, bytes]:
         writer.delete(writer.tables.due, due_key)
         for key in wanted[at:end]:
             if (place := _place_in(row, key)) is not None:
-                found[key] = value[rows.DUE_KIND]
+                found[key] = value[rows.DUE_ENTRY_TYPE]
                 _put_part(writer, row, start, place)
                 start = place + 1
         _put_part(writer, row, start, count)
@@ -247,13 +247,13 @@ def _put_part(writer: Writer, row: DueRow, start: int, stop: int) -> None:
     """Writes the offsets from `start` to `stop` (exclusive) of `row` as a new row, unless that range is empty."""
     if start < stop:
         key, value = row
-        writer.put(writer.tables.due, _key_at(key, start), _values(value[rows.DUE_KIND])[stop - start])
+        writer.put(writer.tables.due, _key_at(key, start), _values(value[rows.DUE_ENTRY_TYPE])[stop - start])
 
 
 @cache
-def _values(kind: bytes) -> Sequence[bytes]:
-    """Returns the row values of this kind, indexed by the number of keys in the row."""
-    return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.ADJACENT_IDS + 1)]
+def _values(entry_type: bytes) -> Sequence[bytes]:
+    """Returns the row values of this type, indexed by the number of keys in the row."""
+    return [entry_type if count == 1 else entry_type + bytes((count,)) for count in range(keys.ADJACENT_IDS + 1)]
 
 
 def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
@@ -277,7 +277,7 @@ def cut(writer: Writer, row: DueRow, surplus: int) -> DueRow:
     key, value = row
     count = value[rows.DUE_COUNT] - surplus
     _put_part(writer, row, count, count + surplus)
-    return key, _values(value[rows.DUE_KIND])[count]
+    return key, _values(value[rows.DUE_ENTRY_TYPE])[count]
 
 
 def head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:

@@ -144,11 +144,11 @@ class GroupReader:
     def _in_columns(self, ranges: Sequence[Range]) -> tuple[list[Segment], list[Range]]:
         """Returns the parts of these ranges that are stored as columns, and the other ranges, both in order."""
         found, gaps = [], []
-        spans = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
-        chunks = self._chunks({number for span in spans for number in span})
-        for (first, end), span in zip(ranges, spans, strict=True):
+        chunk_numbers = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
+        chunks = self._chunks({number for numbers in chunk_numbers for number in numbers})
+        for (first, end), numbers in zip(ranges, chunk_numbers, strict=True):
             at = first
-            for number in span:
+            for number in numbers:
                 for one in chunks[number]:
                     if one.first >= end:
                         break
@@ -334,7 +334,7 @@ class GroupWriter(GroupReader):
 
     def _delete(self, ids: Sequence[int]) -> list[IdRange]:
         id_ranges = ranges_in(ids)
-        self._replace((), [span for first, count in id_ranges for span in columns.chunk_spans(first, first + count)])
+        self._replace((), [ids for first, count in id_ranges for ids in columns.chunk_ranges(first, first + count)])
         return id_ranges
 
     def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
@@ -383,7 +383,7 @@ class GroupWriter(GroupReader):
         numbers = groups.numbers(alone)
         stays = set(numbers)
         rewritten = {(one.first, one.first + one.count) for one in alone}
-        others = adjoining([span for span in ranges if span not in rewritten])
+        others = adjoining([ids for ids in ranges if ids not in rewritten])
         gone = sorted([key for key, _ in self._find_rows(others) if key not in stays])
         if gone:
             self._writer.delete_many(self._rows, gone)

@@ -66,7 +66,9 @@ class RowGroup:
     def new(cls, first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> "RowGroup":
         """Builds a group of new executions, from the same arguments as `columns.segment`."""
         end, count = state + columns.NO_TIMES, len(heads)
-        execution_rows = [job_key + head + end for job_key, head in zip(id_columns.split_ids(jobs), heads, strict=True)]
+        execution_rows = [
+            packed_job + head + end for packed_job, head in zip(id_columns.split_ids(jobs), heads, strict=True)
+        ]
         return cls(range(first, first + count), id_columns.split_ids(column_of(first, count)), execution_rows, None)
 
     def rows(self) -> list[bytes]:
@@ -114,7 +116,7 @@ class RowGroup:
         """Returns the ids of the executions whose rows have an extra."""
         return [number for number, row in zip(self.ids, self._rows, strict=True) if len(row) > rows.EXECUTION_BYTES]
 
-    def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
+    def time_bounds_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
         leased, fired = set(map(_leased, self._rows)), set(map(_fired, self._rows))
         ended_ms = ended_by_ms or max(id_columns.unpack_ids(b"".join(set(map(_times, self._rows)))))
         earliest_ms = int.from_bytes(min(leased)) or int.from_bytes(min(fired))
@@ -222,18 +224,18 @@ def segments(groups: Iterable[Group]) -> list[Segment]:
 def ids(groups: Iterable[Group]) -> bytes:
     """Returns the executions' ids as a packed column."""
     parts: list[bytes] = []
-    spans: list[tuple[int, int]] = []
+    id_ranges: list[tuple[int, int]] = []
     for one in groups:
         if isinstance(one, Segment):
-            spans.append((one.first, one.first + one.count))
+            id_ranges.append((one.first, one.first + one.count))
         else:
-            parts += (*_columns_of(spans), b"".join(one.keys))
-            spans.clear()
-    return b"".join(parts + _columns_of(spans))
+            parts += (*_columns_of(id_ranges), b"".join(one.keys))
+            id_ranges.clear()
+    return b"".join(parts + _columns_of(id_ranges))
 
 
-def _columns_of(spans: Iterable[tuple[int, int]]) -> list[bytes]:
-    return [column_of(first, end - first) for first, end in adjoining(spans)]
+def _columns_of(id_ranges: Iterable[tuple[int, int]]) -> list[bytes]:
+    return [column_of(first, end - first) for first, end in adjoining(id_ranges)]
 
 
 def jobs(groups: Iterable[Group]) -> bytes:

@@ -121,6 +121,10 @@ class ExecutionBatch:
             return np.zeros(len(self), np.bool_)
         return arrays.is_among(self.ids, arrays.ints(list(self.tails)))
 
+    def had_earlier_attempt(self, position: int) -> bool:
+        """Whether a leased execution has had an attempt before this lease. Only such an attempt leaves it a tail."""
+        return self.ids.item(position) in self.tails
+
     def take(self, positions: Ints) -> "ExecutionBatch":
         return self._with(self.ids[positions], self.records.take(positions))
 
@@ -151,7 +155,7 @@ class ExecutionBatch:
     def execution_keys(self) -> list[bytes]:
         return arrays.as_keys(self.ids)
 
-    def job_keys(self) -> list[bytes]:
+    def packed_jobs(self) -> list[bytes]:
         return arrays.as_keys(self.records["job"])
 
     def rows(self) -> list[bytes]:

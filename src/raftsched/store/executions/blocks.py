@@ -1,4 +1,4 @@
-"""The layout of a *block*: the executions that one command has written, in their new states and with their results.
+"""The layout of an *execution block*: the executions that one command has written, with their states and results.
 
     execution_blocks: number u64 -> header, ids, template, varying bytes, tails, results
 
@@ -27,8 +27,8 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 
-# Reading one execution fetches its whole block, so a large batch is split. A block has at most this many executions,
-# and ends with the execution that takes its tails and results past this size.
+# Reading one execution fetches its whole execution block, so a large batch is split. A block has at most this many
+# executions, and ends with the execution that takes its tails and results past this size.
 MOST_EXECUTIONS = 512
 ENOUGH_BYTES = 64 << 10
 # Tails count for this many times less, because the errors of a batch are mostly alike and compress well.
@@ -44,7 +44,7 @@ _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
 
 
 def split(batch: ExecutionBatch, results: Sequence[bytes]) -> Iterator[tuple[ExecutionBatch, Sequence[bytes]]]:
-    """Splits executions into the parts that each become a block. `results` is parallel to them, or empty."""
+    """Splits executions into the parts that each become an execution block. `results` is parallel to them, or empty."""
     result_bytes, tail_bytes = sum(map(len, results)), sum(map(len, batch.tails.values()))
     starts: Sequence[int] = range(0, len(batch), MOST_EXECUTIONS)
     if result_bytes + tail_bytes // _TAIL_COMPRESSION > ENOUGH_BYTES:
@@ -92,7 +92,7 @@ def _layout(bitmap: bytes) -> tuple[list[int], bytes]:
     return [at for at, origin in enumerate(origins) if origin != at], origins
 
 
-class Block:
+class ExecutionBlock:
     """Reads a packed block. Its methods raise StoreCorrupt if it lacks the execution that they are asked for."""
 
     def __init__(self, value: bytes) -> None:
@@ -135,7 +135,7 @@ class Block:
     def executions_with(self, wanted: Ints) -> ExecutionBatch:
         """Returns the executions with these ids, in this order."""
         ids = self.ids
-        # A scan usually wants a contiguous part of the block, which needs neither a sort nor a copy.
+        # A scan usually wants a contiguous part of the execution block, which needs neither a sort nor a copy.
         start = self.position(keys.pack_id(wanted.item(0)))
         if ids[start : start + len(wanted)].tobytes() == wanted.tobytes():
             return self._decoded.part(start, start + len(wanted))

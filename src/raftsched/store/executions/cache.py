@@ -1,4 +1,4 @@
-"""Keeps the recently written executions in memory, so that a lease need not read a block for each of its executions.
+"""Keeps recently written executions in memory, so that a lease need not read an execution block for each one.
 
 An execution's row is cached in two parts: its fixed-size *record*, and its optional *tail* with the latest error.
 """
@@ -37,7 +37,7 @@ class ExecutionCache:
         # The newest execution when there was last no backlog.
         self._newest_when_idle = 0
         # About how many ids the backlog spans.
-        self._span = 0
+        self._id_spread = 0
         # A Bloom filter for the ids in `_tails`, indexed by an id's low bits. It saves most lookups in that dict.
         self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
 
@@ -48,13 +48,13 @@ class ExecutionCache:
         if not backlog:
             self._newest_when_idle = newest
         # Executions collide if their ids lie further apart than there are slots, and fair leases leave old ones behind.
-        self._span = max(backlog, min(newest - self._newest_when_idle, _MOST_SPREAD * backlog))
-        self._grow(self._span)
+        self._id_spread = max(backlog, min(newest - self._newest_when_idle, _MOST_SPREAD * backlog))
+        self._grow(self._id_spread)
 
     def expect(self, count: int) -> None:
         """Makes room for this many new executions, so that they do not evict the oldest ones of the backlog."""
-        self._span += count
-        self._grow(self._span)
+        self._id_spread += count
+        self._grow(self._id_spread)
 
     def _grow(self, ids: int) -> None:
         # A large cache takes several calls to grow, so it begins early.

@@ -1,9 +1,9 @@
-"""The rows of walks in the table `families`. A *walk* applies one action to a family, in bounded steps.
+"""The rows of walks in the table `families`. A *walk* applies one action to a family, in bounded slices.
 
-    WALK, Action u8, subject u64, spawn u32 -> the Position of its next step
-    TO_WALK, the first log index that may run that step u64, the key above -> empty
+    WALK, Action u8, subject u64, spawn u32 -> the Position of its next slice
+    TO_WALK, the first log index that may run that slice u64, the key above -> empty
 
-Invariant: between steps, each walk has one row of each kind. state/commands/family_walks.py runs them.
+Invariant: between slices, each walk has one row of each kind. state/commands/family_walks.py runs them.
 """
 
 import struct

@@ -2,13 +2,13 @@
 
 It exists from level 2 on. A *section* is an aligned range of 1,024 execution ids.
 
-    (kind u8, id >> 10 u64) -> a bit for each execution of that kind in the section, the lowest id in the lowest bit
-    (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
+    (index state u8, id >> 10 u64) -> a bit for each such execution in the section, the lowest id in the lowest bit
+    (128 + bits u8, id >> bits u64) -> time bounds: earliest_ms u64, latest_ms u64
 
-A *kind* is an execution state, with two exceptions: dead letters that were replayed or discarded have the kind
-RESOLVED, and a success is in no bitmap unless its row has an *extra*, the tail that an earlier failed, snoozed or lost
-attempt leaves. The bitmaps are exact. A *span* encloses the times of the latest events (`change_ms`) of all executions
-in its range of 2 ** `bits` ids. It only widens, and is deleted with the last of those executions.
+An *index state* is an execution state, with two exceptions: dead letters that were replayed or discarded have the index
+state RESOLVED, and a success is in no bitmap unless its row has an *extra*, the tail that an earlier failed, snoozed or
+lost attempt leaves. The bitmaps are exact. *Time bounds* enclose the times of the latest events (`change_ms`) of all
+executions in a range of 2 ** `bits` ids. They only widen, and are deleted with the last of those executions.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.writer import Writer
 
 SECTION_BITS = 10
-# Spans exist at two granularities. 100 million executions make 382 wide spans of 256 sections each.
-SPAN_BITS = (18, SECTION_BITS)
-# The kind of dead letters that were replayed or discarded.
+# Time bounds exist at two granularities. 100 million executions make 382 wide time bounds of 256 sections each.
+BOUNDS_BITS = (18, SECTION_BITS)
+# The index state of dead letters that were replayed or discarded.
 RESOLVED = 9
-KINDS = (*map(int, ExecutionState), RESOLVED)
+INDEX_STATES = (*map(int, ExecutionState), RESOLVED)
 # A key in `meta`: the newest execution (u64) from level 1 that may not be indexed yet.
 META_UNINDEXED = b"unindexed_executions"
 
 _SECTION = 1 << SECTION_BITS
 _ALL_BITS = (1 << _SECTION) - 1
 _KEY = struct.Struct(">BQ")
-_SPAN = struct.Struct(">QQ")
-_SPAN_TAG = 128
-# A span that encloses no time, and a value that is no kind.
-_NO_SPAN, _UNCHANGED = ((1 << 63) - 1, 0), 255
+_BOUNDS = struct.Struct(">QQ")
+_BOUNDS_TAG = 128
+# Time bounds that enclose no time, and a value that is no index state.
+_NO_BOUNDS, _UNCHANGED = ((1 << 63) - 1, 0), 255
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
@@ -76,25 +76,25 @@ def unindexed_until(reader: Reader) -> int:
     return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
 
 
-def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
-    """Returns the span of the ids that differ from `execution` only in the low `bits`, or None."""
+def time_bounds_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
+    """Returns the time bounds of the ids that differ from `execution` only in the low `bits`, or None."""
     view.catch_up()
-    value = view.get(view.tables.execution_index, _span_key(bits, execution))
-    return None if value is None else _SPAN.unpack(value)
+    value = view.get(view.tables.execution_index, _bounds_key(bits, execution))
+    return None if value is None else _BOUNDS.unpack(value)
 
 
-def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
-    """Finds the last section, up to that of `execution`, that has an execution of these kinds.
+def nearest_section(view: View, index_states: Iterable[int], execution: int) -> tuple[int, int]:
+    """Finds the last section, up to that of `execution`, that has an execution of these index states.
 
-    Returns the section's first id and its bitmap for these kinds, or (0, 0) if there is none.
+    Returns the section's first id and its bitmap for these index states, or (0, 0) if there is none.
     """
     view.catch_up()
     cursor = view.cursor(view.tables.execution_index)
     found = {0: 0}
-    for kind in kinds:
-        if seek_back(cursor, _KEY.pack(kind, execution >> SECTION_BITS)):
-            its_kind, section = _KEY.unpack(cursor.key())
-            if its_kind == kind:
+    for index_state in index_states:
+        if seek_back(cursor, _KEY.pack(index_state, execution >> SECTION_BITS)):
+            its_state, section = _KEY.unpack(cursor.key())
+            if its_state == index_state:
                 found[section] = found.get(section, 0) | int.from_bytes(cursor.value())
     section = max(found)
     return section << SECTION_BITS, found[section]
@@ -109,50 +109,50 @@ class IndexBuffer:
 
     def __init__(self, writer: Writer) -> None:
         self._writer, self._table = writer, writer.tables.execution_index
-        # The ids, kinds and times of the batches that were written since the last flush, in order.
+        # The ids, index states and times of the batches that were written since the last flush, in order.
         self._noted: list[tuple[Ints, Ints, Ints]] = []
 
     def note(self, changed: ExecutionBatch) -> None:
         if changed:
-            self._noted.append((changed.ids, *_kinds_and_times_ms(changed)))
+            self._noted.append((changed.ids, *_states_and_times_ms(changed)))
             self._writer.defer(self.write)
 
     def write(self) -> None:
         if not self._noted:
             return
         noted, self._noted = self._noted, []
-        ids, kinds, times_ms = map(np.concatenate, zip(*noted, strict=True))
+        ids, index_states, times_ms = map(np.concatenate, zip(*noted, strict=True))
         starts = arrays.run_starts(ids >> SECTION_BITS)
         sections = arrays.distinct(ids[starts] >> SECTION_BITS)
         positions = sections.searchsorted(ids >> SECTION_BITS)
         # A row for each section, with its executions in the order of a bitmap's bits. Later batches overwrite earlier.
-        new_kinds = np.full((len(sections), _SECTION), _UNCHANGED, np.uint8)
+        new_states = np.full((len(sections), _SECTION), _UNCHANGED, np.uint8)
         columns = _SECTION - 1 - ids % _SECTION
         for start, stop in pairwise(accumulate((len(its_ids) for its_ids, _, _ in noted), initial=0)):
-            new_kinds[positions[start:stop], columns[start:stop]] = kinds[start:stop]
-        spans_ms = np.full((len(sections), 2), _NO_SPAN, np.int64)
-        np.minimum.at(spans_ms[:, 0], positions, times_ms)
-        np.maximum.at(spans_ms[:, 1], positions, times_ms)
+            new_states[positions[start:stop], columns[start:stop]] = index_states[start:stop]
+        bounds_ms = np.full((len(sections), 2), _NO_BOUNDS, np.int64)
+        np.minimum.at(bounds_ms[:, 0], positions, times_ms)
+        np.maximum.at(bounds_ms[:, 1], positions, times_ms)
         with self._writer.uncounted():
-            self._set_kinds(sections, new_kinds, np.bincount(kinds).nonzero()[0].tolist())
-            for bits in SPAN_BITS:
-                self._widen_spans(bits, sections, spans_ms)
+            self._set_states(sections, new_states, np.bincount(index_states).nonzero()[0].tolist())
+            for bits in BOUNDS_BITS:
+                self._widen_bounds(bits, sections, bounds_ms)
 
-    def _set_kinds(self, sections: Ints, new_kinds: NDArray[np.uint8], present: Sequence[int]) -> None:
-        cursor, unchanged = self._writer.cursor(self._table), np.packbits(new_kinds == _UNCHANGED, axis=1)
-        for kind in KINDS:
-            first, last = _KEY.pack(kind, sections.item(0)), _KEY.pack(kind, sections.item(-1))
-            if kind in present or (cursor.set_range(first) and cursor.key() <= last):
-                with self._editing(kind, sections, bytes(_SECTION // 8)) as bitmaps:
+    def _set_states(self, sections: Ints, new_states: NDArray[np.uint8], present: Sequence[int]) -> None:
+        cursor, unchanged = self._writer.cursor(self._table), np.packbits(new_states == _UNCHANGED, axis=1)
+        for index_state in INDEX_STATES:
+            first, last = _KEY.pack(index_state, sections.item(0)), _KEY.pack(index_state, sections.item(-1))
+            if index_state in present or (cursor.set_range(first) and cursor.key() <= last):
+                with self._editing(index_state, sections, bytes(_SECTION // 8)) as bitmaps:
                     bitmaps &= unchanged
-                    bitmaps |= np.packbits(new_kinds == kind, axis=1)
+                    bitmaps |= np.packbits(new_states == index_state, axis=1)
 
-    def _widen_spans(self, bits: int, sections: Ints, spans_ms: Ints) -> None:
+    def _widen_bounds(self, bits: int, sections: Ints, bounds_ms: Ints) -> None:
         starts = arrays.run_starts(numbers := sections >> (bits - SECTION_BITS))
-        with self._editing(_SPAN_TAG + bits, numbers[starts], _SPAN.pack(*_NO_SPAN)) as spans:
-            earliest_ms, latest_ms = spans.view(arrays.STORED_INT).T
-            earliest_ms[:] = np.minimum(earliest_ms, np.minimum.reduceat(spans_ms[:, 0], starts))
-            latest_ms[:] = np.maximum(latest_ms, np.maximum.reduceat(spans_ms[:, 1], starts))
+        with self._editing(_BOUNDS_TAG + bits, numbers[starts], _BOUNDS.pack(*_NO_BOUNDS)) as time_bounds:
+            earliest_ms, latest_ms = time_bounds.view(arrays.STORED_INT).T
+            earliest_ms[:] = np.minimum(earliest_ms, np.minimum.reduceat(bounds_ms[:, 0], starts))
+            latest_ms[:] = np.maximum(latest_ms, np.maximum.reduceat(bounds_ms[:, 1], starts))
 
     @contextmanager
     def _editing(self, tag: int, numbers: Ints, empty: bytes) -> Iterator[NDArray[np.uint8]]:
@@ -170,26 +170,29 @@ class IndexBuffer:
             self._writer.put_many_noted(self._table, list(changed), changed.values())
 
 
-def _kinds_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
-    """Returns the kind (0: in no bitmap) and the `change_ms` of each execution."""
-    kinds, statuses = batch["status"], batch.records["status"].tobytes()
+def _states_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
+    """Returns the index state (0: in no bitmap) and the `change_ms` of each execution."""
+    index_states, statuses = batch["status"], batch.records["status"].tobytes()
     times_ms = reduce(np.maximum, [batch[field] for field in ("fired_ms", "leased_ms", "started_ms", "ended_ms")])
     if _SUCCEEDED in statuses:
-        kinds[(kinds == _SUCCEEDED) & ~batch.has_tail] = 0
-    for at in (kinds == _DEAD_LETTER).nonzero()[0].tolist() if _DEAD_LETTER in statuses else ():
+        index_states[(index_states == _SUCCEEDED) & ~batch.has_tail] = 0
+    for at in (index_states == _DEAD_LETTER).nonzero()[0].tolist() if _DEAD_LETTER in statuses else ():
         execution_row = batch.row(at)
-        kinds[at], times_ms[at] = RESOLVED if is_resolved(execution_row) else _DEAD_LETTER, change_ms(execution_row)
-    return kinds, times_ms
+        index_states[at], times_ms[at] = (
+            RESOLVED if is_resolved(execution_row) else _DEAD_LETTER,
+            change_ms(execution_row),
+        )
+    return index_states, times_ms
 
 
-def _spans(times_ms: Mapping[int, Sequence[int]]) -> dict[bytes, list[int]]:
-    """Converts times by section into times by the key of each span that covers the section."""
-    spans: dict[bytes, list[int]] = {}
+def _time_bounds(times_ms: Mapping[int, Sequence[int]]) -> dict[bytes, list[int]]:
+    """Converts times by section into times by the key of all time bounds that cover the section."""
+    time_bounds: dict[bytes, list[int]] = {}
     for section, its_ms in times_ms.items():
         bounds_ms = min(its_ms), max(its_ms)
-        for bits in SPAN_BITS:
-            spans.setdefault(_span_key(bits, section << SECTION_BITS), []).extend(bounds_ms)
-    return spans
+        for bits in BOUNDS_BITS:
+            time_bounds.setdefault(_bounds_key(bits, section << SECTION_BITS), []).extend(bounds_ms)
+    return time_bounds
 
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
@@ -200,11 +203,11 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
     gone = bits_of(ranges)
     write_sections(writer, {section: {0: bits} for section, bits in gone.items()}, {})
     for section in gone:
-        for span_bits in reversed(SPAN_BITS):
-            first = section << SECTION_BITS >> span_bits << span_bits
-            if newest_until(first + (1 << span_bits) - 1) >= max(first, 1):
+        for bounds_bits in reversed(BOUNDS_BITS):
+            first = section << SECTION_BITS >> bounds_bits << bounds_bits
+            if newest_until(first + (1 << bounds_bits) - 1) >= max(first, 1):
                 break
-            writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
+            writer.delete(writer.tables.execution_index, _bounds_key(bounds_bits, first))
 
 
 def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
@@ -218,27 +221,31 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     return found
 
 
-def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: Mapping[int, Sequence[int]]) -> None:
-    """Sets executions' kinds, given as bitmaps by section and kind, and widens spans to enclose `times_ms`.
+def write_sections(
+    writer: Writer, index_states: dict[int, dict[int, int]], times_ms: Mapping[int, Sequence[int]]
+) -> None:
+    """Sets index states, given as bitmaps by section and state, and widens time bounds to enclose `times_ms`.
 
     Removals use it, and levels 2 and 3. The order of its writes is part of their digests.
     """
-    table, spans = writer.tables.execution_index, _spans(times_ms)
-    stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
+    table, time_bounds = writer.tables.execution_index, _time_bounds(times_ms)
+    stored = dict(
+        writer.get_many(table, [*time_bounds, *(key for section in index_states for key in _bitmap_keys(section))])
+    )
     values: dict[bytes, bytes] = {}
     emptied = []
-    for section, by_kind in kinds.items():
-        unchanged = ~sum(by_kind.values())
-        for kind, key in zip(KINDS, _kind_keys(section), strict=True):
-            if key not in stored and kind not in by_kind:
+    for section, by_state in index_states.items():
+        unchanged = ~sum(by_state.values())
+        for index_state, key in zip(INDEX_STATES, _bitmap_keys(section), strict=True):
+            if key not in stored and index_state not in by_state:
                 continue
-            if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_kind.get(kind, 0):
+            if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_state.get(index_state, 0):
                 values[key] = bits.to_bytes(_SECTION // 8)
             else:
                 emptied.append(key)
-    for key, bounds_ms in spans.items():
+    for key, bounds_ms in time_bounds.items():
         held_ms = [*bounds_ms, *id_columns.unpack_ids(stored.get(key, b""))]
-        values[key] = _SPAN.pack(min(held_ms), max(held_ms))
+        values[key] = _BOUNDS.pack(min(held_ms), max(held_ms))
     if changed := [key for key, value in values.items() if value != stored.get(key)]:
         writer.put_many(table, changed, [values[key] for key in changed])
     if emptied:
@@ -247,10 +254,10 @@ def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: M
 
 # The cache is this large because, at level 3, each commit may touch every section of a backlog.
 @lru_cache(maxsize=4_096)
-def _kind_keys(section: int) -> tuple[bytes, ...]:
-    return tuple(_KEY.pack(kind, section) for kind in KINDS)
+def _bitmap_keys(section: int) -> tuple[bytes, ...]:
+    return tuple(_KEY.pack(index_state, section) for index_state in INDEX_STATES)
 
 
 @lru_cache(maxsize=8_192)
-def _span_key(bits: int, execution: int) -> bytes:
-    return _KEY.pack(_SPAN_TAG + bits, execution >> bits)
+def _bounds_key(bits: int, execution: int) -> bytes:
+    return _KEY.pack(_BOUNDS_TAG + bits, execution >> bits)

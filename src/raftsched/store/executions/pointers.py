@@ -1,4 +1,4 @@
-"""The *pointer* of each execution: the number of the block with its current state, and its status in the low byte.
+"""The *pointer* of each execution: the number of its current execution block, and its status in the low byte.
 
     execution_pointers: (id // PAGE_IDS u64) -> a *page*: the pointer of each of its ids, 0 if there is no execution.
         A page with few executions has an (offset, pointer) pair for each instead, and an empty page has no row.
@@ -128,7 +128,7 @@ class PointerReader:
 class Pointers(PointerReader):
     """Changes the pointers, on the core thread.
 
-    `delete` and `checkpoint` return the pointers that they drop, so that the caller can free their blocks.
+    `delete` and `checkpoint` return the pointers that they drop, so that the caller can free their execution blocks.
     """
 
     def __init__(self, writer: Writer) -> None:

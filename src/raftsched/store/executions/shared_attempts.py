@@ -6,7 +6,7 @@
 
 The *common fields* are the outcome, the worker and the error's class. A *chunk* is an aligned range of 64 execution
 ids. A row's key does not change when its first execution is removed. Rows of levels 2 and 3 lack _AS_BLOCK, and have
-segments (store/earlier/columns.py) in place of the block.
+segments (store/earlier/columns.py) in place of the execution block.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,7 +27,7 @@ META_COUNT = b"shared_attempts"
 _AS_BLOCK = b"\x01"
 _PAIR_BYTES = 2 * keys.ID_BYTES
 # A list reads the attempts of adjacent executions one by one, and so meets the same few rows many times.
-_cached_block = lru_cache(maxsize=16)(blocks.Block)
+_cached_block = lru_cache(maxsize=16)(blocks.ExecutionBlock)
 _cached_common = lru_cache(maxsize=16)(AttemptRow.unpack)
 
 
@@ -130,7 +130,7 @@ def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
 def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[bytes, int]:
     """Removes the executions in `gone`. Returns the rest, packed (b"" if none is left), and the number removed."""
     if key[_PAIR_BYTES:] == _AS_BLOCK:
-        block = blocks.Block(packed)
+        block = blocks.ExecutionBlock(packed)
         kept = [at for at, execution in enumerate(block.ids.tolist()) if execution not in gone]
         return blocks.pack(block.executions(arrays.ints(kept))) if kept else b"", block.count - len(kept)
     segments = columns.unpack(chunk, packed)

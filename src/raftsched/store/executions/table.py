@@ -15,7 +15,7 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.blocks import Block
+from raftsched.store.executions.blocks import ExecutionBlock
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
 from raftsched.store.meta import meta_keys
 
@@ -77,14 +77,14 @@ class ExecutionReader:
         return in_order(parts, ids)
 
     def status(self, execution: int) -> int | None:
-        """Returns an execution's stored status, or None if it does not exist. It reads no block."""
+        """Returns an execution's stored status, or None if it does not exist. It reads no execution block."""
         if pointer := self._pointers.get(execution):
             return pointer & ((1 << STATUS_BITS) - 1)
         row = self.earlier.get(keys.pack_id(execution))
         return None if row is None else row[rows.EXECUTION_STATUS]
 
     def statuses(self, ids: Ints) -> Ints:
-        """Returns the status of each execution, or 0 if it does not exist. It reads no block."""
+        """Returns the status of each execution, or 0 if it does not exist. It reads no execution block."""
         found = self._pointers.get_many(ids) & ((1 << STATUS_BITS) - 1)
         if self.earlier.has_any and len(others := (found == 0).nonzero()[0]):
             earlier, exists = in_order([self.earlier.batch(ids[others])], ids[others])
@@ -112,17 +112,17 @@ class ExecutionReader:
             yield from self.get_many(arrays.as_keys(ids[:1]))
             yield from self.get_many(arrays.as_keys(ids[1:]))
 
-    def _block(self, number: int) -> Block:
+    def _block(self, number: int) -> ExecutionBlock:
         value = self._reads.get(self._reads.tables.execution_blocks, keys.pack_id(number))
         if value is None:
             raise StoreCorrupt(f"block {number} of the executions is missing")
         # Consecutive reads often need the same few blocks. A cached block may be outdated by a write, so its bytes are
         # compared.
-        cached: dict[int, Block] = self._reads.shared.setdefault(Block, {})
+        cached: dict[int, ExecutionBlock] = self._reads.shared.setdefault(ExecutionBlock, {})
         if (block := cached.get(number)) is None or block.value != value:
             if len(cached) >= _CACHED_BLOCKS:
                 cached.clear()
-            block = cached[number] = Block(value)
+            block = cached[number] = ExecutionBlock(value)
         return block
 
 
@@ -142,13 +142,13 @@ def _check_complete(found: int, asked: int) -> None:
         raise ImpossibleState(f"{asked - found} executions are missing that others refer to")
 
 
-def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
+def beyond_gap(reader: Reader, packed_job: bytes, gone: bytes) -> bytes:
     """Returns the key of the next older execution of a job, given the key `gone` of one that retention has removed.
 
     A job's executions form a linked list from newest to oldest, and this follows the link across a removed part. The
     returned execution may have been removed too. Returns NO_EXECUTION at the end of the list.
     """
-    return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION
+    return reader.get(reader.tables.extras, keys.extra_gap(packed_job, gone)) or keys.NO_EXECUTION
 
 
 def count_removed(reader: Reader) -> int:

@@ -1,4 +1,4 @@
-"""Writes executions: appends their new states as a block, points them at it, and frees the blocks that they leave.
+"""Writes executions: appends their new states as an execution block, points them at it, and frees their old blocks.
 
     block_references: block u64 -> the number of its records that still have a pointer u64
 
@@ -29,7 +29,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
 _SUCCEEDED = int(ExecutionState.SUCCEEDED)
-# The fixed cost of compacting a block, expressed in records.
+# The fixed cost of compacting an execution block, expressed in records.
 _BLOCK_COST = 64
 
 
@@ -46,8 +46,9 @@ class Executions(ExecutionReader):
 
     Rules that decide about one execution at a time use `add` and `put`, which only stage the row. `flush` then writes
     the staged rows as one batch. It runs after each command, and before whatever else must see them in the store.
-    The moment of a flush decides which executions share a block, and must be the same on all replicas. So code that
-    runs on only one replica may call `get`, `get_many`, `find` and `read`, which do not flush, and nothing else.
+    The moment of a flush decides which executions share an execution block, and must be the same on all replicas. So
+    code that runs on only one replica may call `get`, `get_many`, `find` and `read`, which do not flush, and nothing
+    else.
     """
 
     earlier_type = GroupWriter
@@ -149,7 +150,7 @@ class Executions(ExecutionReader):
 
     def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
         if self._newest_earlier and (earlier := self._remove_earlier(batch.ids)):
-            # This is the whole migration to level 4: an execution moves into a block when it next changes.
+            # This is the whole migration to level 4: an execution moves into an execution block when it next changes.
             self._create(earlier, ())
         self._pointers.change(batch.ids, self._append_blocks(batch, results))
         if self._pointers.needs_checkpoint:
@@ -196,8 +197,8 @@ class Executions(ExecutionReader):
         self._unreference(dropped[dropped != 0])
         self.cache.forget(ids)
         self._index.write()
-        spans = [(first, first + count) for first, count in ranges_in(ids.tolist())]
-        execution_index.forget(self._writer, spans, self.newest_until)
+        id_ranges = [(first, first + count) for first, count in ranges_in(ids.tolist())]
+        execution_index.forget(self._writer, id_ranges, self.newest_until)
         self._writer.written_rows += len(ids)
 
     @property

@@ -24,7 +24,7 @@ FEWEST_IDS = 64
 # Prefetching a page costs about an eighth of waiting for one on a fast disk, and is wasted if the page is cached. So it
 # is on only after a batch has made the disk read this much for each page, of which adjacent ids need few.
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
-# A step that reads less than this has missed too few pages to make `for_later` try again, or `scan` prefetch.
+# A slice that reads less than this has missed too few pages to make `for_later` try again, or `scan` prefetch.
 _NOTABLE_BYTES = 64 << 10
 _BLOCK_BYTES = 512
 # How many leaves `scan` prefetches after each key.
@@ -72,10 +72,10 @@ class Prefetcher:
 
     @contextmanager
     def scan(self, table: str) -> Iterator[list[bytes]]:
-        """Wraps one step of a scan over ranges of a table whose keys all have the same length.
+        """Wraps one slice of a scan over ranges of a table whose keys all have the same length.
 
-        Add the keys at which the next step will continue to the yielded list. If this step has read much from the disk,
-        the leaves that follow them are prefetched, so that the next steps do not have to.
+        Add the keys at which the next slice will continue to the yielded list. If this slice has read much from the
+        disk, the leaves that follow them are prefetched, so that the next slices do not have to.
         """
         next_keys: list[bytes] = []
         before = _read_bytes()

@@ -22,7 +22,7 @@ def backfill_key(backfill: int) -> bytes:
 
 
 def of_job(job: bytes, backfill: int = 0) -> bytes:
-    """Returns the key of an empty row that lists a backfill under its job. `job` is the job's key."""
+    """Returns the key of an empty row that lists a backfill under its job. `job` is the job's packed id."""
     return _OF_JOB + job + keys.pack_id(backfill)
 
 
@@ -48,7 +48,7 @@ def ticks_key(backfill: int, first_ms: int) -> bytes:
 class BackfillRow:
     """A backfill, decoded. `state` is a value of raftsched.v1.BackfillState.
 
-    It covers the period from `start_ms` to `end_ms`, and works in timed *steps*: the first ones scan for ticks that
+    It covers the period from `start_ms` to `end_ms`, and works in timed *slices*: the first ones scan for ticks that
     have run already, and each later one fires at most one tick. `interval_ms` is the pause after a tick has fired, and
     `priority` is that of the backfill's executions.
     """
@@ -68,7 +68,7 @@ class BackfillRow:
     fired: int
     passed_over: int
     created_ms: int
-    # While the backfill is RUNNING: when its next step is due.
+    # While the backfill is RUNNING: when its next slice is due.
     next_ms: int
     # The backfill scans the job's executions, newest first, for ticks that have run already. This is the execution at
     # which that scan resumes, or 0 once it has finished.
@@ -99,9 +99,9 @@ class BackfillRow:
         )
 
 
-def running_backfills(writer: Writer, job_key: bytes) -> dict[int, BackfillRow]:
+def running_backfills(writer: Writer, packed_job: bytes) -> dict[int, BackfillRow]:
     """Returns a job's running backfills, by id."""
     table = writer.tables.backfills
-    numbers = [id_of(key) for key, _ in with_prefix(writer, table, of_job(job_key)[: -keys.ID_BYTES])]
+    numbers = [id_of(key) for key, _ in with_prefix(writer, table, of_job(packed_job)[: -keys.ID_BYTES])]
     found = {number: BackfillRow.unpack(writer.get_all(table, [backfill_key(number)])[0]) for number in numbers}
     return {number: row for number, row in found.items() if row.state == backfill_pb2.BACKFILL_STATE_RUNNING}

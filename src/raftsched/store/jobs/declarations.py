@@ -84,9 +84,9 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
         parts.append(job_names.current_job(reader, declared.namespace, declared.name) or b"")
     elif declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW:
         parts.append(reader.get(tables.declared, declared_keys.workflow_name(declared.id)) or b"")
-    for job_key, job_row in job_table.get_many(reader, id_columns.pack_id_range(declared.id, declared.count)):
+    for packed_job, job_row in job_table.get_many(reader, id_columns.pack_id_range(declared.id, declared.count)):
         state = rows.JOB_WAITING if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS else job_row[rows.JOB_STATE]
-        parts.append(job_key + bytes((state,)) + job_row[rows.JOB_PAYLOAD_TO_SCHEDULE])
+        parts.append(packed_job + bytes((state,)) + job_row[rows.JOB_PAYLOAD_TO_SCHEDULE])
     return keys.digest_key(parts)
 
 

@@ -73,29 +73,29 @@ def unpack_operation(key: bytes) -> tuple[int, int]:
     return keys.unpack_pair(key.removeprefix(OPERATIONS))
 
 
-def awaited_job(job_key: bytes) -> bytes:
+def awaited_job(packed_job: bytes) -> bytes:
     """Returns the key under which a retirement waits for a job that may still start an execution. From level 3 on.
 
     Such a job is paused, or has an overlap queue or a backfill. The value is the key of the retirement's operation.
     """
-    return b"A" + job_key
+    return b"A" + packed_job
 
 
-def successors_of(job_key: bytes) -> bytes:
+def successors_of(packed_job: bytes) -> bytes:
     """Returns the prefix of the rows that list the job's successors. From level 3 on.
 
     These are the later jobs of the same name whose overlap policies count this job's executions as their own. Each
     row's key continues with a successor's key; its value is empty.
     """
-    return b"H" + job_key
+    return b"H" + packed_job
 
 
 def retired_steps(key: bytes) -> bytes:
     """Returns the prefix of the retired steps that had a job name. `key` is the declaration key for that name.
 
     A step may have a *job name*, unique in its namespace, besides its step name in the workflow. Each row's key
-    continues with a step's job key, and its value is the RETIRING key of the step's workflow. The row stays for as long
-    as the step. These rows exist from level 3 on.
+    continues with a step's packed job id, and its value is the RETIRING key of the step's workflow. The row stays for
+    as long as the step. These rows exist from level 3 on.
     """
     return b"S" + key
 

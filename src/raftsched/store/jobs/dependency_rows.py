@@ -279,9 +279,9 @@ class Work:
         return self.pack() + self.seen_ms.to_bytes(8) if self.seen_ms else self.pack()
 
 
-def is_recurring(reader: Reader, job_key: bytes, job_row: bytes) -> bool:
+def is_recurring(reader: Reader, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job has a cron or interval schedule, or is downstream of a job that has one."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return True
-    wait = reader.get(reader.tables.waits, job_key)
+    wait = reader.get(reader.tables.waits, packed_job)
     return wait is not None and bool(wait[WAIT_RECURRING])

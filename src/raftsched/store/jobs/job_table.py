@@ -34,44 +34,44 @@ _ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
 _HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
 
 
-def get(reader: Reader, job_key: bytes) -> bytes | None:
-    stored = reader.get(reader.tables.jobs, job_key)
+def get(reader: Reader, packed_job: bytes) -> bytes | None:
+    stored = reader.get(reader.tables.jobs, packed_job)
     if stored is None or stored[0]:
         return stored
-    page = reader.get(reader.tables.job_heads, _page_key(job_key)) or b""
-    start = _head_start(page, job_key)
+    page = reader.get(reader.tables.job_heads, _page_key(packed_job)) or b""
+    start = _head_start(page, packed_job)
     return page[start : start + HEAD_BYTES] + stored
 
 
-def get_definition(reader: Reader, job_key: bytes) -> bytes | None:
+def get_definition(reader: Reader, packed_job: bytes) -> bytes | None:
     """Like `get` with one lookup, for callers that need only the name or labels. The row's head may be all zeros."""
-    stored = reader.get(reader.tables.jobs, job_key)
+    stored = reader.get(reader.tables.jobs, packed_job)
     return stored if stored is None or stored[0] else _BLANK_HEAD + stored
 
 
-def get_many(reads: Reads, job_keys: Iterable[bytes]) -> list[_Row]:
+def get_many(reads: Reads, packed_jobs: Iterable[bytes]) -> list[_Row]:
     """Returns (key, row) for the jobs that exist, in the requested order."""
-    found = reads.get_many(reads.tables.jobs, job_keys)
+    found = reads.get_many(reads.tables.jobs, packed_jobs)
     page_key = page = b""
-    for at, (job_key, stored) in enumerate(found):
+    for at, (packed_job, stored) in enumerate(found):
         if not stored[0]:
-            if (wanted := _page_key(job_key)) != page_key:
+            if (wanted := _page_key(packed_job)) != page_key:
                 page_key, page = wanted, reads.get(reads.tables.job_heads, wanted) or b""
-            start = _head_start(page, job_key)
-            found[at] = job_key, page[start : start + HEAD_BYTES] + stored
+            start = _head_start(page, packed_job)
+            found[at] = packed_job, page[start : start + HEAD_BYTES] + stored
     return found
 
 
-def get_each(reads: Reads, job_keys: Sequence[bytes]) -> list[bytes | None]:
+def get_each(reads: Reads, packed_jobs: Sequence[bytes]) -> list[bytes | None]:
     """Returns the row of each job, with None for a missing job."""
-    return list(map(dict(get_many(reads, job_keys)).get, job_keys))
+    return list(map(dict(get_many(reads, packed_jobs)).get, packed_jobs))
 
 
-def get_all(reads: Reads, job_keys: Sequence[bytes]) -> list[bytes]:
+def get_all(reads: Reads, packed_jobs: Sequence[bytes]) -> list[bytes]:
     """Returns the row of each job. Raises ImpossibleState if a job does not exist."""
-    found = get_many(reads, job_keys)
-    if len(found) != len(job_keys):
-        raise ImpossibleState(f"{len(job_keys) - len(found)} jobs are missing that other rows refer to")
+    found = get_many(reads, packed_jobs)
+    if len(found) != len(packed_jobs):
+        raise ImpossibleState(f"{len(packed_jobs) - len(found)} jobs are missing that other rows refer to")
     return [job_row for _, job_row in found]
 
 
@@ -85,43 +85,43 @@ def scan(reads: Reads, first: bytes = b"") -> Iterator[_Row]:
     return _joined(reads, cursor.iternext() if cursor.set_range(first) else (), backwards=False)
 
 
-def scan_beyond(reads: Reads, job_key: bytes, *, backwards: bool = False) -> Iterator[_Row]:
+def scan_beyond(reads: Reads, packed_job: bytes, *, backwards: bool = False) -> Iterator[_Row]:
     """Like `scan`, for the jobs after this key, or with `backwards` those before it, nearest first."""
-    found = rows_beyond(reads.cursor(reads.tables.jobs), job_key, backwards=backwards)
+    found = rows_beyond(reads.cursor(reads.tables.jobs), packed_job, backwards=backwards)
     return _joined(reads, found, backwards=backwards)
 
 
 def _joined(reads: Reads, adjacent: Iterable[_Row], *, backwards: bool) -> Iterator[_Row]:
     """Joins adjacent rows of `jobs` with their heads. Both tables have the same order, so one seek suffices."""
     heads = None
-    for job_key, stored in adjacent:
+    for packed_job, stored in adjacent:
         if stored[0]:
-            yield job_key, stored
+            yield packed_job, stored
         else:
-            heads = heads or chain.from_iterable(_heads_from(reads, job_key, backwards=backwards))
-            yield job_key, next(heads) + stored
+            heads = heads or chain.from_iterable(_heads_from(reads, packed_job, backwards=backwards))
+            yield packed_job, next(heads) + stored
 
 
-def _heads_from(reads: Reads, job_key: bytes, *, backwards: bool) -> Iterator[Sequence[bytes]]:
+def _heads_from(reads: Reads, packed_job: bytes, *, backwards: bool) -> Iterator[Sequence[bytes]]:
     cursor, step = reads.cursor(reads.tables.job_heads), -1 if backwards else 1
-    first: int | None = _head_start(cursor.get(_page_key(job_key)) or b"", job_key) // ENTRY_BYTES
+    first: int | None = _head_start(cursor.get(_page_key(packed_job)) or b"", packed_job) // ENTRY_BYTES
     for page in cursor.iterprev(keys=False) if backwards else cursor.iternext(keys=False):
         yield _HEADS[len(page)].unpack(page)[first::step]
         first = None
     raise StoreCorrupt("there are more definitions of jobs than heads")
 
 
-def append(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
+def append(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Stores one or more new jobs, whose ids must be consecutive and above all others."""
     tables = writer.tables
     if level_of(writer) < levels.LEVEL_4:
-        writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+        writer.put_many(tables.jobs, packed_jobs, job_rows, append=True)
         return
-    writer.put_many(tables.jobs, job_keys, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
+    writer.put_many(tables.jobs, packed_jobs, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
     entries = bytearray(b"\0" + b"\0".join([job_row[:HEAD_BYTES] for job_row in job_rows]))
-    entries[::ENTRY_BYTES] = b"".join(job_keys)[keys.ID_BYTES - 1 :: keys.ID_BYTES]
-    starts = range(-(job_keys[0][-1] % PAGE_IDS), len(job_keys), PAGE_IDS)
-    page_keys = [_page_key(job_keys[max(0, start)]) for start in starts]
+    entries[::ENTRY_BYTES] = b"".join(packed_jobs)[keys.ID_BYTES - 1 :: keys.ID_BYTES]
+    starts = range(-(packed_jobs[0][-1] % PAGE_IDS), len(packed_jobs), PAGE_IDS)
+    page_keys = [_page_key(packed_jobs[max(0, start)]) for start in starts]
     pages = [bytes(entries[max(0, start) * ENTRY_BYTES : (start + PAGE_IDS) * ENTRY_BYTES]) for start in starts]
     if begun := writer.get(tables.job_heads, page_keys[0]):
         writer.put(tables.job_heads, page_keys.pop(0), begun + pages.pop(0))
@@ -129,23 +129,23 @@ def append(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes])
         writer.put_many(tables.job_heads, page_keys, pages, append=True)
 
 
-def put(writer: Writer, job_key: bytes, job_row: bytes) -> None:
+def put(writer: Writer, packed_job: bytes, job_row: bytes) -> None:
     """Replaces the row of an existing job."""
-    stored = writer.get(writer.tables.jobs, job_key)
+    stored = writer.get(writer.tables.jobs, packed_job)
     if stored is None or stored[0]:
-        writer.put(writer.tables.jobs, job_key, job_row)
+        writer.put(writer.tables.jobs, packed_job, job_row)
         return
     if stored != job_row[HEAD_BYTES:]:
-        writer.put(writer.tables.jobs, job_key, job_row[HEAD_BYTES:])
-    _put_in_page(writer, _page_key(job_key), [(job_key, job_row)])
+        writer.put(writer.tables.jobs, packed_job, job_row[HEAD_BYTES:])
+    _put_in_page(writer, _page_key(packed_job), [(packed_job, job_row)])
 
 
-def put_heads(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
+def put_heads(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Replaces the rows of existing jobs whose definitions have not changed."""
     if level_of(writer) < levels.LEVEL_4:
-        writer.put_many(writer.tables.jobs, job_keys, job_rows)
+        writer.put_many(writer.tables.jobs, packed_jobs, job_rows)
         return
-    for page_key, jobs in groupby(zip(job_keys, job_rows, strict=True), lambda job: _page_key(job[0])):
+    for page_key, jobs in groupby(zip(packed_jobs, job_rows, strict=True), lambda job: _page_key(job[0])):
         _put_in_page(writer, page_key, jobs)
 
 
@@ -153,12 +153,12 @@ def _put_in_page(writer: Writer, page_key: bytes, jobs: Iterable[_Row]) -> None:
     table = writer.tables.job_heads
     page, changes = bytearray(writer.get(table, page_key) or b""), []
     last_bytes = page[::ENTRY_BYTES]
-    for job_key, job_row in jobs:
-        if (at := last_bytes.find(job_key[-1])) < 0:
-            writer.put(writer.tables.jobs, job_key, job_row)
+    for packed_job, job_row in jobs:
+        if (at := last_bytes.find(packed_job[-1])) < 0:
+            writer.put(writer.tables.jobs, packed_job, job_row)
         else:
             page[at * ENTRY_BYTES + 1 : (at + 1) * ENTRY_BYTES] = head = job_row[:HEAD_BYTES]
-            changes.append(job_key + head)
+            changes.append(packed_job + head)
     if changes:
         writer.note(table, b"".join(changes))
         writer.put_noted(table, page_key, bytes(page))
@@ -166,55 +166,55 @@ def _put_in_page(writer: Writer, page_key: bytes, jobs: Iterable[_Row]) -> None:
         writer.written_rows += len(changes) - 1
 
 
-def split(writer: Writer, job_keys: Sequence[bytes]) -> None:
+def split(writer: Writer, packed_jobs: Sequence[bytes]) -> None:
     """Moves the heads of jobs that are stored as whole rows into pages. The keys must ascend."""
     tables = writer.tables
-    job_rows = get_all(writer, job_keys)
-    writer.put_many(tables.jobs, job_keys, [job_row[HEAD_BYTES:] for job_row in job_rows])
-    for page_key, jobs in groupby(zip(job_keys, job_rows, strict=True), lambda job: _page_key(job[0])):
+    job_rows = get_all(writer, packed_jobs)
+    writer.put_many(tables.jobs, packed_jobs, [job_row[HEAD_BYTES:] for job_row in job_rows])
+    for page_key, jobs in groupby(zip(packed_jobs, job_rows, strict=True), lambda job: _page_key(job[0])):
         entries = _entries(writer.get(tables.job_heads, page_key) or b"")
-        entries += [job_key[-1:] + job_row[:HEAD_BYTES] for job_key, job_row in jobs]
+        entries += [packed_job[-1:] + job_row[:HEAD_BYTES] for packed_job, job_row in jobs]
         writer.put(tables.job_heads, page_key, b"".join(sorted(entries)))
 
 
-def delete(writer: Writer, job_keys: Sequence[bytes]) -> None:
+def delete(writer: Writer, packed_jobs: Sequence[bytes]) -> None:
     """Deletes existing jobs. The keys must ascend."""
     tables = writer.tables
-    for adjacent in _adjacent_runs(writer, job_keys):
+    for adjacent in _adjacent_runs(writer, packed_jobs):
         writer.delete_adjacent(tables.jobs, adjacent)
-    for page_key, its_keys in groupby(job_keys, _page_key):
-        page, gone = writer.get(tables.job_heads, page_key) or b"", {job_key[-1] for job_key in its_keys}
+    for page_key, its_keys in groupby(packed_jobs, _page_key):
+        page, gone = writer.get(tables.job_heads, page_key) or b"", {packed_job[-1] for packed_job in its_keys}
         if gone.issuperset(page[::ENTRY_BYTES]):
             writer.delete(tables.job_heads, page_key)
         else:
             writer.put(tables.job_heads, page_key, b"".join([one for one in _entries(page) if one[0] not in gone]))
 
 
-def _adjacent_runs(writer: Writer, job_keys: Sequence[bytes]) -> list[list[bytes]]:
+def _adjacent_runs(writer: Writer, packed_jobs: Sequence[bytes]) -> list[list[bytes]]:
     """Splits ascending keys wherever another job lies between two of them."""
-    if job_keys and keys.unpack_id(job_keys[-1]) - keys.unpack_id(job_keys[0]) < len(job_keys):
-        return [list(job_keys)]
+    if packed_jobs and keys.unpack_id(packed_jobs[-1]) - keys.unpack_id(packed_jobs[0]) < len(packed_jobs):
+        return [list(packed_jobs)]
     runs: list[list[bytes]] = []
     cursor, following = writer.cursor(writer.tables.jobs), b""
-    for job_key in job_keys:
-        if job_key == following:
-            runs[-1].append(job_key)
+    for packed_job in packed_jobs:
+        if packed_job == following:
+            runs[-1].append(packed_job)
         else:
-            runs.append([job_key])
-            cursor.set_key(job_key)
+            runs.append([packed_job])
+            cursor.set_key(packed_job)
         following = cursor.key() if cursor.next() else b""
     return runs
 
 
-def _page_key(job_key: bytes) -> bytes:
-    return job_key[:-1] + _ROUNDED_DOWN[job_key[-1]]
+def _page_key(packed_job: bytes) -> bytes:
+    return packed_job[:-1] + _ROUNDED_DOWN[packed_job[-1]]
 
 
 def _entries(page: bytes) -> list[bytes]:
     return id_columns.split(page, ENTRY_BYTES)
 
 
-def _head_start(page: bytes, job_key: bytes) -> int:
-    if (at := page[::ENTRY_BYTES].find(job_key[-1])) < 0:
-        raise StoreCorrupt(f"job {keys.unpack_id(job_key)} has a definition but no head")
+def _head_start(page: bytes, packed_job: bytes) -> int:
+    if (at := page[::ENTRY_BYTES].find(packed_job[-1])) < 0:
+        raise StoreCorrupt(f"job {keys.unpack_id(packed_job)} has a definition but no head")
     return at * ENTRY_BYTES + 1

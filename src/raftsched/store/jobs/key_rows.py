@@ -53,18 +53,18 @@ def pack(key_digest: bytes, sends: int, sent_ms: int, text: str) -> bytes:
     return _HEAD.pack(key_digest, sends, sent_ms) + text.encode()
 
 
-def of_job(reader: Reader, job_key: bytes) -> KeyOfJob:
+def of_job(reader: Reader, packed_job: bytes) -> KeyOfJob:
     """Returns the job's key; an empty one if it has none."""
-    value = reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_KEY))
+    value = reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_KEY))
     if value is None:
         return KeyOfJob()
     key_digest, sends, sent_ms = _HEAD.unpack_from(value)
     return KeyOfJob(key_digest, sends, sent_ms, value[_HEAD.size :].decode())
 
 
-def digests_of(reads: Reads, job_keys: Iterable[bytes]) -> list[bytes]:
+def digests_of(reads: Reads, packed_jobs: Iterable[bytes]) -> list[bytes]:
     """Returns the key's digest for each of the jobs that has a key."""
-    found = reads.get_many(reads.tables.extras, [keys.extra(job_key, keys.EXTRA_KEY) for job_key in job_keys])
+    found = reads.get_many(reads.tables.extras, [keys.extra(packed_job, keys.EXTRA_KEY) for packed_job in packed_jobs])
     return [value[:DIGEST_BYTES] for _, value in found]
 
 
@@ -76,6 +76,6 @@ def unfinished_jobs(reader: Reader, namespace: str, handler: str, text: str) -> 
 
 def job_ahead(reader: Reader, job: int) -> int:
     """Returns the job of the same key that must end before this one may begin, or 0."""
-    key_digest = of_job(reader, job_key := keys.pack_id(job)).digest
+    key_digest = of_job(reader, packed_job := keys.pack_id(job)).digest
     jobs = (key_digest and reader.get(reader.tables.job_keys, key_digest)) or b""
-    return keys.unpack_id(jobs[: keys.ID_BYTES]) if jobs[keys.ID_BYTES :] == job_key else 0
+    return keys.unpack_id(jobs[: keys.ID_BYTES]) if jobs[keys.ID_BYTES :] == packed_job else 0

@@ -36,20 +36,20 @@ class NameWriter:
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
-    def put_many(self, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
+    def put_many(self, names: Sequence[Name], packed_jobs: Sequence[bytes]) -> None:
         """Makes each job the current job of the corresponding name. The names must be distinct."""
         writer = self._writer
         if digests := _stored_digests(writer, names):
             writer.delete_many(writer.tables.names, digests)
-        writer.put_many(writer.tables.sorted_names, _sorted_keys(names), job_keys)
+        writer.put_many(writer.tables.sorted_names, _sorted_keys(names), packed_jobs)
 
-    def put(self, namespace: str, name: str, job_key: bytes) -> None:
-        self.put_many([(namespace, name)], [job_key])
+    def put(self, namespace: str, name: str, packed_job: bytes) -> None:
+        self.put_many([(namespace, name)], [packed_job])
 
 
-def free(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:
+def free(writer: Writer, namespace: str, name: str, packed_job: bytes) -> None:
     """Removes the job's name, unless another job has taken it since."""
-    if current_job(writer, namespace, name) == job_key:
+    if current_job(writer, namespace, name) == packed_job:
         (key,) = _sorted_keys([(namespace, name)])
         if not writer.delete(writer.tables.sorted_names, key):
             writer.delete(writer.tables.names, keys.job_name(namespace, name))

@@ -66,9 +66,9 @@ def successors_of(reader: View | Writer, predecessor: bytes) -> list[bytes]:
     return [key.removeprefix(prefix) for key, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
-def predecessors_of(reader: View | Writer, job_key: bytes) -> list[bytes]:
+def predecessors_of(reader: View | Writer, packed_job: bytes) -> list[bytes]:
     """Returns the keys of the earlier jobs whose executions this job's overlap policy counts, oldest first."""
-    return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_SUCCESSOR + job_key) or b"")
+    return id_columns.split_ids(reader.get(reader.tables.meta, meta_keys.META_SUCCESSOR + packed_job) or b"")
 
 
 def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
@@ -119,7 +119,7 @@ def kept_steps(view: View, job: int, job_name: str) -> list[int]:
         stayed = view.get(table, keys.workflow_node(first, at)) == name
         found.append(first + at if stayed else steps_of(view, first).get(name, 0))
     kept = job_table.get_many(view, [keys.pack_id(step) for step in found])
-    return [keys.unpack_id(job_key) for job_key, job_row in kept if rows.job_name(job_row) == job_name]
+    return [keys.unpack_id(packed_job) for packed_job, job_row in kept if rows.job_name(job_row) == job_name]
 
 
 def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:

@@ -8,44 +8,44 @@ EXTRA_PREDECESSOR row points back. state/rules/replacement/ writes the flags, an
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 
-# An `apply` is about to replace or prune this downstream job. This byte is followed by the highest job key that existed
-# in the cluster when the flag was set; see `newest_job_at_suppression`.
+# An `apply` is about to replace or prune this downstream job. This byte is followed by the highest packed job id that
+# existed in the cluster when the flag was set; see `newest_job_at_suppression`.
 SUPPRESSED = b"h"
 REPLACED = b"r"
 PRUNED = b"p"
 
 
-def flag_of(reader: Reader, job_key: bytes) -> bytes:
+def flag_of(reader: Reader, packed_job: bytes) -> bytes:
     """Returns SUPPRESSED, REPLACED or PRUNED, or b"" if the job has no flag."""
-    return _row(reader, job_key)[: len(SUPPRESSED)]
+    return _row(reader, packed_job)[: len(SUPPRESSED)]
 
 
-def is_retired(reader: Reader, job_key: bytes) -> bool:
+def is_retired(reader: Reader, packed_job: bytes) -> bool:
     """Whether the job was replaced or pruned.
 
     Another job may take a retired job's name. Until one does, a lookup by that name still finds the retired job.
     """
-    return flag_of(reader, job_key) in (REPLACED, PRUNED)
+    return flag_of(reader, packed_job) in (REPLACED, PRUNED)
 
 
-def successor_of(reader: Reader, job_key: bytes) -> bytes:
+def successor_of(reader: Reader, packed_job: bytes) -> bytes:
     """Returns the key of the job that replaced this job, or b"" if none is recorded.
 
     The link serves to pass outcomes on to downstreams. Before level 4, a step has it only if it has a job name.
     """
-    row = _row(reader, job_key)
+    row = _row(reader, packed_job)
     return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]
 
 
-def newest_job_at_suppression(reader: Reader, job_key: bytes) -> bytes:
-    """Returns the highest job key that existed when this job was suppressed, or b"" if it is not suppressed.
+def newest_job_at_suppression(reader: Reader, packed_job: bytes) -> bytes:
+    """Returns the highest packed job id that existed when this job was suppressed, or b"" if it is not suppressed.
 
     Every job that the `apply` has created since has a higher key, which identifies the upstreams that it has already
     replaced.
     """
-    row = _row(reader, job_key)
+    row = _row(reader, packed_job)
     return row[len(SUPPRESSED) :] if row.startswith(SUPPRESSED) else b""
 
 
-def _row(reader: Reader, job_key: bytes) -> bytes:
-    return reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT)) or b""
+def _row(reader: Reader, packed_job: bytes) -> bytes:
+    return reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT)) or b""

@@ -1,7 +1,7 @@
 """The rows in the table `meta` about rewinds, which exist from level 2 on.
 
 A *rewind* sets the replicated clock back after it has run ahead. A sweep then repairs the stored times, in bounded
-steps (state/commands/rewind/).
+slices (state/commands/rewind/).
 """
 
 import struct
@@ -18,8 +18,8 @@ META_RAN_AHEAD = b"ran_ahead"
 _REWIND = struct.Struct(">10QB")
 
 
-def ran_ahead(tick_ms: int, job_key: bytes) -> bytes:
-    return META_RAN_AHEAD + keys.pack_id(tick_ms) + job_key
+def ran_ahead(tick_ms: int, packed_job: bytes) -> bytes:
+    return META_RAN_AHEAD + keys.pack_id(tick_ms) + packed_job
 
 
 # A `run_at` this close to the time of its request is taken to mean "now". Such a time comes from the clock of the node
@@ -32,7 +32,7 @@ class RewindRow:
     """The latest rewind, and the progress of its sweep. All fields are zero before the first rewind.
 
     The clock was set back to `to_ms`, by `by_ms`. The state machine keeps one object of this class, which the rewind
-    and the steps of its sweep change on the core thread.
+    and the slices of its sweep change on the core thread.
     """
 
     # The number of rewinds so far.
@@ -48,7 +48,7 @@ class RewindRow:
     # no lookup under META_RAN_AHEAD.
     ran_from_ms: int = 0
     ran_until_ms: int = 0
-    # The sweep scans each job's executions, newest first, for ticks after `to_ms`, which may take several steps. These
+    # The sweep scans each job's executions, newest first, for ticks after `to_ms`, which may take several slices. These
     # are the job, the next execution to read, and the earliest such tick so far. The last becomes 0 when the scan finds
     # a tick up to `to_ms`, or an execution that has been removed.
     scanned_job: int = 0

@@ -1,7 +1,7 @@
-"""The layout of the table `queue_history`, which has each queue's statistics by *step*: a bucket of ten minutes.
+"""The layout of the table `queue_history`, which has each queue's statistics by *bucket* of ten minutes.
 
-    (start of the step u64, hash of the queue's name) -> Figures, u64 each
-    (start of the step u64, a zero byte, batch u64) -> empty
+    (start of the bucket u64, hash of the queue's name) -> Figures, u64 each
+    (start of the bucket u64, a zero byte, batch u64) -> empty
 
 Each node adds the times that it has measured with RecordTimings commands. `batch` identifies such a command, and its
 row keeps a duplicate from being counted twice. The table exists from level 3 on.
@@ -13,9 +13,9 @@ from typing import NamedTuple
 from raftsched.model.limits import DAY_MS
 from raftsched.store import keys
 
-STEP_MS = 600_000
+BUCKET_MS = 600_000
 KEPT_MS = DAY_MS
-# Enough for 10,000 queues that are busy all day. With more rows, the oldest steps are removed early.
+# Enough for 10,000 queues that are busy all day. With more rows, the oldest buckets are removed early.
 MAX_ROWS = 1_500_000
 
 _DIGEST_BYTES = 16
@@ -24,7 +24,7 @@ FIGURES_BYTES = _FIGURES.size
 
 
 class Figures(NamedTuple):
-    """One queue's statistics for one step.
+    """One queue's statistics for one bucket.
 
     A *wait* lasts from an execution's due time until it is leased, and a *duration* is the run time of an attempt.
     `waits` and `durations` count the measurements in the corresponding sums.
@@ -59,23 +59,23 @@ class Figures(NamedTuple):
         )
 
 
-def step_of(time_ms: int) -> int:
-    """Returns the start of the step that contains this time."""
-    return time_ms - time_ms % STEP_MS
+def bucket_of(time_ms: int) -> int:
+    """Returns the start of the bucket that contains this time."""
+    return time_ms - time_ms % BUCKET_MS
 
 
-def kept_steps(now_ms: int) -> range:
-    """Returns the starts of the steps that overlap the last 24 hours."""
-    return range(max(0, step_of(now_ms) - KEPT_MS), now_ms + 1, STEP_MS)
+def kept_buckets(now_ms: int) -> range:
+    """Returns the starts of the buckets that overlap the last 24 hours."""
+    return range(max(0, bucket_of(now_ms) - KEPT_MS), now_ms + 1, BUCKET_MS)
 
 
-def figures_key(step_ms: int, queue: str) -> bytes:
-    return keys.pack_id(step_ms) + keys.digest_key([queue.encode()])[:_DIGEST_BYTES]
+def figures_key(bucket_ms: int, queue: str) -> bytes:
+    return keys.pack_id(bucket_ms) + keys.digest_key([queue.encode()])[:_DIGEST_BYTES]
 
 
-def batch_key(step_ms: int, batch: int) -> bytes:
-    return keys.pack_id(step_ms) + b"\0" + keys.pack_id(batch)
+def batch_key(bucket_ms: int, batch: int) -> bytes:
+    return keys.pack_id(bucket_ms) + b"\0" + keys.pack_id(batch)
 
 
-def step_in(key: bytes) -> int:
+def bucket_in(key: bytes) -> int:
     return keys.unpack_id(key[: keys.ID_BYTES])

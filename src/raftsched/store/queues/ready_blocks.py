@@ -1,4 +1,4 @@
-"""The layout of the ready queue from level 4 on: appended blocks of executions, and the round-robin cursors.
+"""The layout of the ready queue from level 4 on: appended ready blocks of executions, and the round-robin cursors.
 
     ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
     ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u160
@@ -45,18 +45,18 @@ CURSOR_BYTES = 20
 Statuses = Callable[[Ints], Ints]
 
 
-class BlockHead(NamedTuple):
+class ReadyBlockHead(NamedTuple):
     number: int
     ready_ms: int
     rewrite_at: int
     suspicion: int
 
 
-def read_live(reader: Reads, statuses: Statuses) -> tuple[list[BlockHead], Records, Ints]:
-    """Returns all blocks, their live records in order of id, and the position of each record's block in the list."""
+def read_live(reader: Reads, statuses: Statuses) -> tuple[list[ReadyBlockHead], Records, Ints]:
+    """Returns all ready blocks, their live records in order of id, and the list index of each record's block."""
     heads, sizes, joined = [], [], bytearray()
     for key, value in reader.cursor(reader.tables.ready_blocks):
-        heads.append(BlockHead(keys.unpack_id(key), *BLOCK_HEAD.unpack_from(value)))
+        heads.append(ReadyBlockHead(keys.unpack_id(key), *BLOCK_HEAD.unpack_from(value)))
         sizes.append((len(value) - BLOCK_HEAD.size) // READY.itemsize)
         joined += value[BLOCK_HEAD.size :]
     records = np.frombuffer(joined, READY, sum(sizes))

@@ -205,13 +205,13 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
 
 
 @lru_cache(maxsize=4_096)
-def _adjacent_ids_from(job_key: bytes) -> tuple[int, bytes]:
+def _adjacent_ids_from(packed_job: bytes) -> tuple[int, bytes]:
     """Returns a job's id, and the column of the ids from it to before the next multiple of ADJACENT_IDS.
 
     It is cached, because the events of firing, leasing and acknowledging a batch list the same jobs.
     """
-    low = job_key[-1]
+    low = packed_job[-1]
     count = keys.ADJACENT_IDS - low % keys.ADJACENT_IDS
-    column = bytearray(job_key * count)
+    column = bytearray(packed_job * count)
     column[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
-    return int.from_bytes(job_key), bytes(column)
+    return int.from_bytes(packed_job), bytes(column)

@@ -38,7 +38,7 @@ async def test_the_audit_trail_shows_calls_that_span_several_namespaces(teams: T
     await teams.admin.create_many([JobSpec("h", namespace="bank"), JobSpec("h", namespace="shop")])
     for where in ({"name_contains": "-job"}, {"handler": "bank.handler"}):
         await teams.admin.create_bulk_action(BulkKind.PAUSE_JOBS, namespace="*", note="for the bank", **where)
-        while Leader(teams.api).step():
+        while Leader(teams.api).poll():
             pass
     paused, created, before, *_ = [one async for one in ours.audit()]
     assert [one.action for one in (paused, created, before)] == ["bulk.pause_jobs", "job.create", "grant.create"]

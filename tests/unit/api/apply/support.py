@@ -51,7 +51,7 @@ def lease(api: Api, after_s: int = 0) -> Leased:
 
 def handlers_in(leased: Leased) -> list[str]:
     """Returns the handler of each execution, as its worker receives it."""
-    return [worker_pb2.JobKind.FromString(kind).handler for kind in leased.kinds]
+    return [worker_pb2.JobKind.FromString(kind).handler for kind in leased.settings]
 
 
 def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[tuple[str, int]]:

@@ -117,7 +117,7 @@ async def test_a_pause_suspends_the_backfill_of_a_completed_job(api: Api, sdk: C
     async def change(verb: str) -> None:
         if way == "filter":
             await sdk.create_bulk_action(BulkKind(f"{verb.upper()}_JOBS"), state=JobState.COMPLETED)
-            assert Leader(api).step()
+            assert Leader(api).poll()
         else:
             await getattr(sdk, verb if way == "job" else f"{verb}_workflow")(1)
 

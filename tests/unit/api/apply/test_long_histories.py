@@ -84,7 +84,7 @@ async def test_a_prune_drops_a_backlog_but_waits_for_the_run_before_it(api: Api,
 async def test_the_search_takes_several_entries(api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     await outcomes(sdk, [SINGLE, OTHER])
     api.core.succeed(bury_a_run(api))
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 3)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 3)
     await outcomes(sdk, [OTHER])
     assert not await is_retired(api, sdk)
     for _ in range(10):

@@ -167,7 +167,7 @@ async def test_a_run_that_ends_during_a_resume_unblocks_the_queue_of_its_success
     await outcomes(sdk, [WorkflowSpec("w", [Node("a", replace(minutely("a"), overlap_limit=1))])])
     await sdk.trigger("a")
     with monkeypatch.context() as patch:
-        patch.setattr(work_queue, "MAX_STEPS", 0)
+        patch.setattr(work_queue, "MAX_UNITS", 0)
         resume = command_pb2.ChangeWorkflow(workflow={"id": 3}, action=command_pb2.WORKFLOW_ACTION_RESUME)
         api.core.apply(command_pb2.Command(change_workflow=resume))
         api.core.succeed(running)

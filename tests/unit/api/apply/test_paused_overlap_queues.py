@@ -50,7 +50,7 @@ async def test_a_workflow_pause_suspends_the_overlap_queue(api: Api, sdk: Client
         await sdk.resume(1)
     else:
         await sdk.create_bulk_action(BulkKind.RESUME_JOBS, handler="extract")
-        assert Leader(api).step()
+        assert Leader(api).poll()
     assert extracts(api) == QUEUED
 
 

@@ -82,7 +82,7 @@ async def test_a_call_over_several_namespaces_is_in_the_trail_of_each(api: Api, 
     await sdk.discard(list(leased.executions[2:]))
     action = await sdk.create_bulk_action(BulkKind.DELETE_JOBS, namespace="*", handler="h")
     api.core.apply(
-        command_pb2.Command(bulk_step=command_pb2.BulkStep(action=action.id, items=jobs[::-1][:3], passed_after=3))
+        command_pb2.Command(bulk_slice=command_pb2.BulkSlice(action=action.id, items=jobs[::-1][:3], passed_after=3))
     )
     await sdk.cancel_bulk_action(action.id)
     assert await trail(sdk, "a") == ["job.create", "dead_letter.replay", "bulk.delete_jobs", "bulk.cancel"]

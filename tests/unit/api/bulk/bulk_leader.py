@@ -29,9 +29,9 @@ class Leader:
 
     def search(self) -> None:
         self.now_s += 0.01
-        self.loop.step(self.now_s)
+        self.loop.poll(self.now_s)
 
-    def step(self) -> bool:
+    def poll(self) -> bool:
         self.search()
         if not self.proposed:
             return False

@@ -52,7 +52,7 @@ async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
 
 async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
     """Runs the bulk actions to their end, with a new leader for each step."""
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     return await client.get_bulk_action(action.id, linearizable=True)
 
@@ -69,9 +69,9 @@ async def test_a_replay_takes_each_match_once_and_oldest_first_even_if_all_fail_
     preview = await client.preview_bulk_action(REPLAY, handler="mail")
     action = await client.create_bulk_action(REPLAY, handler="mail", preview=preview)
     ran: list[int] = []
-    while Leader(api).step():
+    while Leader(api).poll():
         leased = api.core.lease(session)
-        assert len(leased.jobs) <= bulk.STEP_ITEMS
+        assert len(leased.jobs) <= bulk.SLICE_ITEMS
         ran += leased.jobs
         api.core.fail(leased)
     action = await client.wait_bulk_action(action.id)
@@ -125,7 +125,7 @@ async def test_a_leased_execution_is_skipped_or_asked_to_stop_and_its_job_is_ref
     leader = Leader(api)
     leader.search()
     (leased,) = api.core.lease(api.core.open_session(), limit=1).executions
-    leader.step()
+    leader.poll()
     assert (await finish(api, client, action)).changed == 2
     assert not (await client.get_execution(leased)).cancel_requested
     action = await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
@@ -138,12 +138,12 @@ async def test_actions_run_round_robin_and_a_cancel_voids_the_step_in_flight(api
     await make_dead(api, client, ["a", "b"] * 250)
     first, second = [await client.create_bulk_action(REPLAY, handler=handler) for handler in "ab"]
     leader = Leader(api)
-    leader.step()
-    leader.step()
+    leader.poll()
+    leader.poll()
     leader.search()
     cancelled = await client.cancel_bulk_action(first.id)
     assert [0 < one.progress < 1 async for one in client.bulk_actions()] == [True, True]
-    leader.step()
+    leader.poll()
     done = await finish(api, client, second)
     assert await client.cancel_bulk_action(second.id) == done
     assert [one async for one in client.bulk_actions(page_size=1)] == [done, cancelled]
@@ -157,16 +157,16 @@ async def test_a_replay_waits_for_workers_and_for_disk_space(
     session = await make_dead(api, client, ["a"] * 600)
     await client.create_bulk_action(REPLAY, all=True)
     leader = Leader(api)
-    assert [leader.step(), leader.step()] == [True, False]
+    assert [leader.poll(), leader.poll()] == [True, False]
     leader.now_s += bulk_loop.LONGEST_DELAY_S
-    assert [leader.step(), leader.step()] == [True, False]
+    assert [leader.poll(), leader.poll()] == [True, False]
     api.core.succeed(api.core.lease(session))
     api.core.takes_work = False
-    assert not leader.step()
+    assert not leader.poll()
     with pytest.raises(DisksNearlyFull):
         await client.create_bulk_action(REPLAY, all=True)
     api.core.takes_work = True
-    assert leader.step()
+    assert leader.poll()
 
 
 async def test_a_request_id_starts_one_action_even_when_its_job_is_gone(client: Client) -> None:
@@ -218,7 +218,7 @@ async def test_an_invalid_action_is_refused_with_its_field(
 async def test_ending_some_steps_of_a_workflow_starts_only_the_remaining_steps(
     api: Api, client: Client, kind: BulkKind, is_stopped: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    monkeypatch.setattr(bulk, "SLICE_ITEMS", 1)
     await client.create_workflow(
         [
             Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE),
@@ -228,7 +228,7 @@ async def test_ending_some_steps_of_a_workflow_starts_only_the_remaining_steps(
         ]
     )
     action = await client.create_bulk_action(kind, handler="h")
-    Leader(api).step()
+    Leader(api).poll()
     assert api.core.machine.counters.executions == 0
     await (client.cancel_bulk_action(action.id) if is_stopped else finish(api, client, action))
     started = api.core.lease(api.core.open_session())
@@ -238,7 +238,7 @@ async def test_ending_some_steps_of_a_workflow_starts_only_the_remaining_steps(
 async def test_a_step_that_is_cancelled_after_its_upstream_counts_as_skipped(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    monkeypatch.setattr(bulk, "SLICE_ITEMS", 1)
     stays = Node("stays", JobSpec("other"), depends_on=["goes", "runs"], rule=DependencyRule.NONE_FAILED)
     goes = Node("goes", JobSpec("h"), depends_on=["root"])
     roots = [Node("runs", JobSpec("other", every=HOUR)), Node("root", JobSpec("h", every=HOUR))]
@@ -253,7 +253,7 @@ async def test_a_step_that_is_cancelled_after_its_upstream_counts_as_skipped(
 async def test_a_step_that_stays_runs_for_the_last_tick_of_its_cancelled_root(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    monkeypatch.setattr(bulk, "SLICE_ITEMS", 1)
     stays = Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE)
     goes = Node("goes", JobSpec("h"), depends_on=["root"])
     await client.create_workflow([goes, Node("root", JobSpec("h", every=HOUR)), stays])
@@ -290,7 +290,7 @@ async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(
 async def test_a_replaced_workflow_runs_the_step_that_a_bulk_cancel_suppressed(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    monkeypatch.setattr(bulk, "SLICE_ITEMS", 1)
     stays = Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE)
     root = Node("root", JobSpec("h", every=HOUR))
     await client.ensure_workflow(WorkflowSpec("w", [Node("goes", JobSpec("h"), depends_on=["root"]), stays, root]))

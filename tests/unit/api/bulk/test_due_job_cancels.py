@@ -23,7 +23,7 @@ MINUTE = timedelta(minutes=1)
 async def test_a_queue_is_emptied_while_jobs_keep_firing(
     api: Api, harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
-    monkeypatch.setattr(backlogs, "MAX_SPANS", max_rows)
+    monkeypatch.setattr(backlogs, "MAX_RANGES", max_rows)
     monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
     monkeypatch.setattr(service, "SLICE_COST", 100)
     client = harness.client
@@ -35,7 +35,7 @@ async def test_a_queue_is_emptied_while_jobs_keep_firing(
     new = await harness.create(queue="mail")
     preview = preview if passes_due_jobs else replace(preview, due_jobs="")
     action = await client.create_bulk_action(CANCEL, queue="mail", preview=preview)
-    while Leader(api).step():
+    while Leader(api).poll():
         api.core.fire(limit=50)
     api.core.fire()
     action = await client.get_bulk_action(action.id, linearizable=True)
@@ -60,7 +60,7 @@ async def test_the_filter_applies_to_due_jobs(
 ) -> None:
     await harness.client.create_many([JobSpec("a", labels={"team": "x"}), JobSpec("b")])
     await harness.client.create_bulk_action(CANCEL, **where)
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert list(harness.lease_after().jobs) == left
 
@@ -69,7 +69,7 @@ async def test_a_recurring_job_loses_its_due_ticks_and_keeps_the_later_ones(api:
     job = await harness.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
     harness.advance(minutes=3)
     await harness.client.create_bulk_action(CANCEL, all=True)
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert list(harness.lease_after(minutes=1).jobs) == [job]
     assert api.core.machine.counters.executions == 4
@@ -93,7 +93,7 @@ async def test_a_newest_id_alone_takes_the_due_jobs_of_its_own_preview(
         await harness.create()
         previews.append(await harness.client.preview_bulk_action(CANCEL, all=True))
     await harness.client.create_bulk_action(CANCEL, all=True, preview=replace(previews[taken], due_jobs=""))
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert sorted(harness.lease_after().jobs) == left
 
@@ -110,7 +110,7 @@ async def test_a_job_is_due_by_its_jitter(api: Api, harness: Harness, seconds: i
     if fires_after_count:
         harness.fire_after(minutes=1)
     await harness.client.create_bulk_action(CANCEL, all=True, preview=preview)
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert sorted(harness.lease_after(minutes=1).jobs) == later
 
@@ -131,7 +131,7 @@ async def test_a_time_bound_applies_to_due_jobs(
     if fired == "after the count":
         api.core.fire()
     await harness.client.create_bulk_action(CANCEL, preview=preview, **where)
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert (preview.count, sorted(harness.lease_after().jobs)) == (3 - len(left), left)
 
@@ -140,7 +140,7 @@ async def test_a_recurring_job_keeps_its_due_ticks_at_or_after_until(api: Api, h
     job = await harness.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
     harness.advance(minutes=3)
     action = await harness.client.create_bulk_action(CANCEL, until=harness.now)
-    while Leader(api).step():
+    while Leader(api).poll():
         pass
     assert (await harness.client.get_bulk_action(action.id, linearizable=True)).changed == 2
     assert list(harness.lease_after().jobs) == [job]

@@ -13,7 +13,7 @@ from raftsched.api.calls.validate import (
     check_id,
     check_job_name,
     duration_ms,
-    span_text,
+    duration_text,
     timestamp_ms,
 )
 from raftsched.api.jobs.messages import duration, timestamp
@@ -125,4 +125,13 @@ def test_a_malformed_duration_is_refused(seconds: int, nanos: int) -> None:
 
 def test_durations_are_formatted_in_their_largest_whole_unit() -> None:
     spans_ms = (0, 1, 999, 1000, 90_000, 3_600_000, 86_400_000, 365 * 86_400_000 + 21_600_000)
-    assert [span_text(span) for span in spans_ms] == ["0", "1 ms", "999 ms", "1 s", "90 s", "1 h", "1 day", "1 year"]
+    assert [duration_text(span) for span in spans_ms] == [
+        "0",
+        "1 ms",
+        "999 ms",
+        "1 s",
+        "90 s",
+        "1 h",
+        "1 day",
+        "1 year",
+    ]

@@ -39,7 +39,7 @@ async def test_the_backlog_is_overdue_or_ready(harness: Harness) -> None:
 
 
 async def test_a_large_load_is_estimated_and_reused(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(load, "MAX_SPANS", 1_500)
+    monkeypatch.setattr(load, "MAX_RANGES", 1_500)
     monkeypatch.setattr(load, "MAX_SAMPLED_JOBS", 768)
     await harness.client.create_many([JobSpec("h", cron="* * * * *"), JobSpec("h", cron="*/2 * * * *")] * 2_048)
     found = await harness.client.load(minutes=5)

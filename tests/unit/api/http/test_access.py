@@ -44,7 +44,7 @@ async def test_the_audit_names_the_token_and_the_stated_caller(api: Api) -> None
     async with serving_http(api, **TOKENS) as http:
         await http.ok("POST /api/jobs", NIGHTLY, raftsched_caller="Zoë%20B", **WRITER)
         (record,) = (await http.ok("GET /api/audit?job_id=1", **READER))["items"]
-    expected = {"name": "write", "proof": "TOKEN", "stated_name": "Zoë B", "address": "127.0.0.1"}  # released name
+    expected = {"name": "write", "proof": "TOKEN", "stated_name": "Zoë B", "address": "127.0.0.1"}
     assert record["caller"] == expected
 
 

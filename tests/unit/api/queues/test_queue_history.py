@@ -36,7 +36,7 @@ async def test_a_history_has_outcomes_waits_and_durations(harness: Harness) -> N
     harness.advance(minutes=20)
     await harness.create()
     harness.core.fail(harness.lease_after(seconds=0))
-    loop.step(0, is_draining=False)
+    loop.poll(0, is_draining=False)
 
     first, idle, last = await harness.client.queue_history("default", linearizable=True)
     assert (first.start_time, first.length, first.succeeded, first.failed) == (began, timedelta(minutes=10), 2, 0)
@@ -56,7 +56,7 @@ async def test_timings_are_proposed_rarely_and_never_when_idle(harness: Harness)
             await harness.create()
             harness.core.succeed(harness.lease_after(seconds=0))
         before = harness.core.machine.applied_index
-        loop.step(now_s, is_draining=is_draining)
+        loop.poll(now_s, is_draining=is_draining)
         return harness.core.machine.applied_index - before
 
     assert [await proposals(now_s) for now_s in (0, 1, EVERY_S)] == [1, 0, 1]
@@ -71,7 +71,7 @@ async def test_a_history_needs_level_3(tmp_path: Path, monkeypatch: pytest.Monke
         await harness.create()
         api.core.succeed(harness.lease_after(seconds=0))
         before = api.core.machine.applied_index
-        timings_loop(api.core).step(0, is_draining=False)
+        timings_loop(api.core).poll(0, is_draining=False)
         assert (api.core.machine.applied_index, bool(api.core.machine.job_metrics.timings)) == (before, False)
         with pytest.raises(NodeTooOld):
             await client.queue_history("default")

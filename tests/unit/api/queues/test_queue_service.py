@@ -28,7 +28,7 @@ async def test_a_queue_ages_while_the_cluster_is_idle(harness: Harness) -> None:
 async def test_due_jobs_that_have_not_fired_count_as_ready(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, sample_work: int, error: float
 ) -> None:
-    monkeypatch.setattr(backlogs, "MAX_SPANS", max_rows)
+    monkeypatch.setattr(backlogs, "MAX_RANGES", max_rows)
     monkeypatch.setattr(backlogs, "SAMPLE_WORK", sample_work)
     client = harness.client
     await client.create_many([JobSpec("h", run_at=harness.now - timedelta(days=1))] * 3_000)

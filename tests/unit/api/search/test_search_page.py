@@ -12,7 +12,7 @@ from raftsched.api.search import search_page
 from raftsched.api.search.search_page import SearchPage
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.search import jobs
-from raftsched.state.queries.search.steps import Step
+from raftsched.state.queries.search.progress import Progress
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
@@ -63,7 +63,7 @@ async def test_slices_use_the_steps_that_were_read_ahead(node: Node) -> None:
     created, starts = list(node.create(30)), []
     node.machine.commit()
 
-    def scan(view: View, after_id: int) -> Iterator[Step[int]]:
+    def scan(view: View, after_id: int) -> Iterator[Progress[int]]:
         starts.append(after_id)
         return jobs.by_id(view, JobFilter(), after_id)
 

@@ -75,7 +75,7 @@ async def test_a_bulk_action_takes_steps_only_when_asked(api: Api, client: Clien
     assert caught.value.field in ("all", "action.all")
     await client.create_bulk_action(BulkKind.PAUSE_JOBS, name_contains="prices", search_steps=True, recurring=True)
     leader = Leader(api)
-    while leader.step():
+    while leader.poll():
         api.core.machine.commit()
     assert [job.id async for job in client.list() if job.pause_time] == [3]
 

@@ -198,7 +198,7 @@ async def test_other_ways_to_pause_or_end_a_job_work_while_it_is_upstream_failed
     replayed = lease(api)
     if way == "filter":
         await sdk.create_bulk_action(BulkKind.PAUSE_JOBS, handler="b")
-        assert Leader(api).step()
+        assert Leader(api).poll()
     elif way == "cancel":
         await sdk.cancel("b")
     else:

@@ -62,7 +62,7 @@ async def test_a_wait_continues_until_the_success_has_propagated_to_the_job(
     await sdk.create_workflow([step("a"), step("b", "a"), step("c", "b"), step("d", "c")])
     run_all(api, 1, failing=["a"])
     await sdk.replay([1])
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 2)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 2)
     api.core.succeed(lease(api))
     api.core.machine.commit()
     assert (await sdk.get(4)).state == "UPSTREAM_FAILED"

@@ -104,7 +104,7 @@ def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, 
     [
         (("init",), 1, "has a CA already"),
         (("issue", "node"), 1, "exists already"),
-        (("issue", "Authority"), 2, "NAME"),  # released name
+        (("issue", "Authority"), 2, "NAME"),
         (("issue", "../up"), 2, "NAME"),
         (("issue", "a", "--host=node:7100"), 2, "without a port"),
         (("issue", "a", "--host=10.0.0.256"), 2, "--host"),

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import JobSpec, Node, OverlapPolicy, WorkflowSpec
-from tests.reference.node import SMALL_STEPS, reachable
+from tests.reference.node import SMALL_SLICES, reachable
 
 
 def job(name: str) -> JobSpec:
@@ -29,7 +29,7 @@ def job(name: str) -> JobSpec:
 )
 def test_no_tick_starts_that_is_queued_behind_a_predecessor(tmp_path: Path, line: str) -> None:
     """Job 1 has two successors: job 2 is the same workflow step, and job 3 has the same name."""
-    with reachable(tmp_path, SMALL_STEPS) as wire:
+    with reachable(tmp_path, SMALL_SLICES) as wire:
         client = wire.client("default")
         client.apply([WorkflowSpec("w", [Node("root", job("b"))])])
         client.trigger("b")

@@ -77,8 +77,8 @@ def test_a_file_holds_all_settings_and_its_paths_are_relative_to_it(tmp_path: Pa
         ("[peers]\none = '10.0.0.1:1'", "peers: 'one' is not a node id"),
         ("[peers]\n1 = 'x'", "peers.1: 'x' is not HOST:PORT"),
         ("log_format = 'xml'", "log_format must be one of text, json"),
-        ("[tls]\ncert = 'x'", r"unknown key 'cert' in \[tls\]; known are certificate, key, authority"),  # released name
-        ("tls = 'x'", "tls must be a table with certificate, key, authority"),  # released name
+        ("[tls]\ncert = 'x'", r"unknown key 'cert' in \[tls\]; known are certificate, key, authority"),
+        ("tls = 'x'", "tls must be a table with certificate, key, authority"),
         (
             "[retention]\nmax_executions = 5\nmax_agee = '1d'",
             r"unknown key 'max_agee' in \[retention\]; known are max_age, max_executions, request_ids",

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftsched.client.transport.framing import Framing
 
-HEADERS = [(":method", "POST"), (":scheme", "http"), (":path", "/a/b"), (":authority", "n:1")]  # released name
+HEADERS = [(":method", "POST"), (":scheme", "http"), (":path", "/a/b"), (":authority", "n:1")]
 
 
 class Pair:

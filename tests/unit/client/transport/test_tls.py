@@ -112,7 +112,7 @@ def test_a_tests_cluster_ignores_the_variables(monkeypatch: pytest.MonkeyPatch, 
 
 
 # The suffix of the CA's variable, and the CA's files.
-CA, CA_CERTIFICATE, CA_KEY = "AUTHORITY", "authority.pem", "authority.key"  # released name
+CA, CA_CERTIFICATE, CA_KEY = "AUTHORITY", "authority.pem", "authority.key"
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker.ack_buffer import MIN_WINDOW_BYTES, AckBuffer, ResultCounts, Route, SendWindow
-from raftsched.client.worker.leases import LeasedBlock
+from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.v1 import worker_pb2
 from tests.unit.client.worker.stream import Stream
 from tests.waiting import DEADLINE_S
@@ -26,13 +26,13 @@ async def test_results_buffered_during_an_outage_are_sent_in_few_messages() -> N
     def choose(_avoid: Route | None) -> Route | None:
         return route
 
-    def resolve(block: LeasedBlock, count: int) -> None:
+    def resolve(block: HeldLeaseBlock, count: int) -> None:
         resolved[block.token] = resolved.get(block.token, 0) + count
 
     counts = ResultCounts()
     ack_buffer = AckBuffer(choose_route=choose, on_resolved=resolve, on_flush=lambda: None, counts=counts)
     blocks = [
-        LeasedBlock(
+        HeldLeaseBlock(
             worker_pb2.LeaseBatch(token=token), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
         )
         for token in (1, 2)
@@ -83,7 +83,7 @@ async def test_streaming_results_delay_the_flush_for_a_bounded_time_but_not_the_
         counts=ResultCounts(),
         is_streaming=lambda count: count < 3,
     )
-    block = LeasedBlock(
+    block = HeldLeaseBlock(
         worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
     )
     ack_buffer.succeeded(block, 1, 1_000, 2_000)
@@ -100,7 +100,7 @@ async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirm
         counts=ResultCounts(),
         is_idle=lambda: True,
     )
-    block = LeasedBlock(
+    block = HeldLeaseBlock(
         worker_pb2.LeaseBatch(token=1), handlers={}, ack_buffer=ack_buffer, received_ms=0, received_s=0.0
     )
     loop = asyncio.get_running_loop()

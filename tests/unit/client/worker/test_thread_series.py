@@ -19,7 +19,7 @@ from unittest import mock
 import pytest
 
 from raftsched.client import Client, Context, KeyClaim, Snooze, Worker, current_context, enable_tracing, tracing
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.spans import Spans
 from raftsched.client.worker import stalls, waits
 from raftsched.client.worker.runners import RunnerPool
@@ -276,7 +276,7 @@ async def test_tracing_that_is_switched_on_during_a_series_covers_the_next_attem
 @pytest.mark.parametrize("text", ['{"é": [1, NaN]}', " 12 ", "1", "[]\r\n", "", "1 2", '{"a": 1} x'])
 def test_a_payload_is_read_as_json_loads_reads_it(text: str, encoding: str) -> None:
     payload = text.encode(encoding)
-    context = Context(Block(worker_pb2.LeaseBatch(execution_ids=[1], payloads=[payload]), received_ms=0), 0, 0)
+    context = Context(LeaseBlock(worker_pb2.LeaseBatch(execution_ids=[1], payloads=[payload]), received_ms=0), 0, 0)
     try:
         expected = json.loads(payload)
     except ValueError as error:

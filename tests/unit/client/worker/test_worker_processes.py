@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Context, Worker
-from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.worker import waits
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.threads import DaemonThreads
@@ -32,7 +32,7 @@ def exists(pid: int) -> bool:
 def context() -> Context:
     """Returns the context of a made-up execution."""
     batch = worker_pb2.LeaseBatch(execution_ids=[1], job_ids=[1], scheduled_for_ms=[0], kinds=[worker_pb2.JobKind()])
-    return Context(Block(batch, received_ms=0), 0, 0)
+    return Context(LeaseBlock(batch, received_ms=0), 0, 0)
 
 
 def has_ended(pid: int) -> bool:

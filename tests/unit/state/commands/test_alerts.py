@@ -193,7 +193,7 @@ def test_a_stale_report_or_one_from_a_former_leader_raises_nothing(node: Node, s
     node.do(put_rule(ALERT_KIND_NEVER_STARTED))
     node.create()
     report = new_report(node)
-    JobWatch(node.machine).step(node.now_ms + THRESHOLD_MS, report)
+    JobWatch(node.machine).poll(node.now_ms + THRESHOLD_MS, report)
     node.batch(report, report)
     succeed_all(node, session)
     evaluate_alerts(node)
@@ -216,7 +216,7 @@ def test_the_evaluation_finds_all_jobs_even_when_its_cache_is_full(
     node.create(20)
     for _ in range(10):
         node.advance(1_000)
-        watch.step(node.now_ms, report := new_report(node))
+        watch.poll(node.now_ms, report := new_report(node))
         node.do(report)
     assert len(node.machine.alerts.open) == 20
 
@@ -242,7 +242,7 @@ def test_a_flood_of_timed_breaches_is_found_in_steps_and_capped(node: Node, monk
     monkeypatch.setattr(alerts, "OPEN_PER_RULE", 150)
     node.do(put_rule(ALERT_KIND_SILENT))
     node.create(2_000)
-    assert calls_of(lambda: JobWatch(node.machine).step(node.now_ms + DAY_MS, new_report(node))) < 10_000
+    assert calls_of(lambda: JobWatch(node.machine).poll(node.now_ms + DAY_MS, new_report(node))) < 10_000
     watch = JobWatch(node.machine)
     assert [len(evaluate_alerts(node, watch, MINUTE_MS)) for _ in range(3)] == [101, 150, 150]
 

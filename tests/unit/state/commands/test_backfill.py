@@ -17,7 +17,7 @@ from raftsched.state.commands import deadlines
 from raftsched.state.queries.backfills import times_that_ran
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged
-from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.retention.removal import remove_executions
 from raftsched.store import keys
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -117,7 +117,7 @@ def test_backfills_with_long_searches_advance_round_robin(node: Node, monkeypatc
 
 
 def test_a_tick_that_already_has_an_execution_is_not_run_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backfill_steps, "SEARCH_AT_ONCE", 2)
+    monkeypatch.setattr(backfill_slices, "SEARCH_AT_ONCE", 2)
     monkeypatch.setattr(backfill_states, "CHUNK", 3)
     session = node.open_session(ttl_ms=3_600_000)
     (job,) = node.create(ticks_ms=minutely(20), catch_up=job_pb2.CATCH_UP_POLICY_LATEST)

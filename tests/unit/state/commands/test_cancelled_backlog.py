@@ -19,7 +19,7 @@ from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 2)
-    monkeypatch.setattr(cancelled_backlog, "STEP", 2)
+    monkeypatch.setattr(cancelled_backlog, "SLICE_ROWS", 2)
 
 
 def backlog(node: Node, count: int, **settings: int) -> int:

@@ -20,7 +20,7 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     execution_row = rows.changed_execution(bytes(rows.EXECUTION_BYTES), profile=interned.id)
     for execution in (*executions, OTHER):
         context.executions.add(keys.pack_id(execution), execution_row)
-    block = lease_blocks.NewBlock(SESSION, context.token, slice(0, len(executions)))
+    block = lease_blocks.NewLeaseBlock(SESSION, context.token, slice(0, len(executions)))
     lease_blocks.add(context, context.executions.read(arrays.ints(executions)), [block])
     return context, keys.lease(SESSION, 9)
 

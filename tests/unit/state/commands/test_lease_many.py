@@ -303,7 +303,7 @@ def test_each_lease_has_the_columns_and_traces_of_its_own_executions(node: Node)
     assert sizes(leases) == {0: 3, 1: 1, 2: 2}
     for one in leases.values():
         jobs = [node.execution(execution).job for execution in one.executions]
-        handlers = [worker_pb2.JobKind.FromString(kind).handler for kind in one.kinds]
+        handlers = [worker_pb2.JobKind.FromString(kind).handler for kind in one.settings]
         assert [*zip(one.jobs, one.scheduled_for_ms, one.payloads, handlers, one.tenants, strict=True)] == [
             (job, START_MS - job, b"%d" % job, f"h{job}", f"t{job}") for job in jobs
         ]

@@ -13,7 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import initial_ticks, ticks_after
 from raftsched.model.tick_search import TickSearch
-from raftsched.model.zones import TZDATA, Span, ZoneData, spans_of_year
+from raftsched.model.zones import TZDATA, OffsetPeriod, ZoneData, offset_periods
 from raftsched.state.rules.occurrences.calendars import tick_rules
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
@@ -98,7 +98,7 @@ class Leader:
     def work(self) -> None:
         machine = self._node.machine
         while machine.schedules_to_extend(self._node.now_ms) or machine.schedules_to_replace(self._zones.version, 1):
-            self._loop.step()
+            self._loop.poll()
 
 
 def run(node: Node, until: datetime, zones: ZoneData = TZDATA) -> None:
@@ -148,10 +148,10 @@ class NoSummerTime:
 
     version = "2099z"
 
-    def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
-        spans = spans_of_year(name, year)
-        winter_s = min(span.offset_s for span in spans)
-        return (Span(spans[0].start_s, spans[-1].end_s, winter_s, winter_s),)
+    def offset_periods(self, name: str, year: int) -> tuple[OffsetPeriod, ...]:
+        periods = offset_periods(name, year)
+        winter_s = min(span.offset_s for span in periods)
+        return (OffsetPeriod(periods[0].start_s, periods[-1].end_s, winter_s, winter_s),)
 
 
 def enumerated(schedule: CronSchedule, after_ms: int, until_ms: int, zones: ZoneData) -> list[int]:

@@ -14,8 +14,8 @@ from tests.unit.state.support.machines import Node, create_command
 
 
 def current_job(node: Node, name: str) -> int | None:
-    job_key = job_names.current_job(node.machine.view(), "default", name)
-    return keys.unpack_id(job_key) if job_key else None
+    packed_job = job_names.current_job(node.machine.view(), "default", name)
+    return keys.unpack_id(packed_job) if packed_job else None
 
 
 def test_names_of_level_1_are_kept_taken_over_and_freed_at_level_2(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ async def test_a_replay_starts_no_step(tmp_path: Path, monkeypatch: pytest.Monke
         await sdk.pause_workflow(1)
         assert (await sdk.get(2)).state == "UPSTREAM_FAILED"
         with monkeypatch.context() as patch:
-            patch.setattr(work_queue, "MAX_STEPS", most_steps)
+            patch.setattr(work_queue, "MAX_UNITS", most_steps)
             api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=3)))
             while any(queued_dependency_work(api.core.machine.view())):
                 await api.core.apply_nothing()

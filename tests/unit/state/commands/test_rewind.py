@@ -61,7 +61,7 @@ def work(node: Node) -> None:
     )
     sweep(node)
     while node.machine.schedules_to_extend(node.now_ms):
-        loop.step()
+        loop.poll()
     node.fire()
     node.tick()
     session = node.open_session()

@@ -89,7 +89,7 @@ class DueIndex(RuleBasedStateMachine):
         self.node = Node(Path(self.directory.name), level=3)
         self.context = self.node.machine._context
         self.context.now_ms = START_MS
-        self.kinds: dict[bytes, bytes] = {}
+        self.entry_types: dict[bytes, bytes] = {}
         self.execution = 4
 
     def teardown(self) -> None:
@@ -98,26 +98,28 @@ class DueIndex(RuleBasedStateMachine):
             self.directory.cleanup()
 
     def waiting(self) -> set[int]:
-        return {keys.unpack_id(key[keys.DUE_JOB]) for key in self.kinds if key[keys.DUE_EXECUTION] == bytes(8)}
+        return {keys.unpack_id(key[keys.DUE_JOB]) for key in self.entry_types if key[keys.DUE_EXECUTION] == bytes(8)}
 
     @rule(
         first=st.integers(1, MAX_JOBS),
         count=st.integers(1, 150),
         times=st.lists(st.integers(-3, 3), min_size=1, max_size=3),
-        kind=st.sampled_from((rows.DUE_FIRST, rows.DUE_TICK)),
+        entry_type=st.sampled_from((rows.DUE_FIRST, rows.DUE_TICK)),
     )
-    def put_jobs(self, first: int, count: int, times: list[int], kind: bytes) -> None:
+    def put_jobs(self, first: int, count: int, times: list[int], entry_type: bytes) -> None:
         waiting = self.waiting()
         jobs = [job for job in range(first, first + count) if job not in waiting]
         times_ms = [START_MS + 500 * times[at * len(times) // len(jobs)] for at in range(len(jobs))]
-        self.context.due.put_jobs(jobs, times_ms, kind)
-        self.kinds.update((keys.due(job, time_ms), kind) for job, time_ms in zip(jobs, times_ms, strict=True))
+        self.context.due.put_jobs(jobs, times_ms, entry_type)
+        self.entry_types.update(
+            (keys.due(job, time_ms), entry_type) for job, time_ms in zip(jobs, times_ms, strict=True)
+        )
 
     @rule(job=st.integers(1, MAX_JOBS), execution=st.integers(1, 3), time=st.integers(-3, 3))
     def put_retry(self, job: int, execution: int, time: int) -> None:
         key = keys.due(job, START_MS + 500 * time, execution)
         self.context.due.put(key, rows.DUE_RETRY)
-        self.kinds[key] = rows.DUE_RETRY
+        self.entry_types[key] = rows.DUE_RETRY
 
     @rule(first=st.integers(1, MAX_JOBS), count=st.integers(1, 150), step=st.integers(1, 2), time=st.integers(-3, 3))
     def put_retries(self, first: int, count: int, step: int, time: int) -> None:
@@ -125,17 +127,19 @@ class DueIndex(RuleBasedStateMachine):
         extra = rows.EXECUTION_EXTRA.pack(due_ms, 0, 0)
         failed = Segment(self.execution, len(jobs), id_columns.pack_ids(jobs), bytes(8), bytes(16), b"", extra=extra)
         due_rows.put_retries(self.context.writer, within_chunks([failed]))
-        self.kinds.update((keys.due(job, due_ms, at), rows.DUE_RETRY) for at, job in enumerate(jobs, self.execution))
+        self.entry_types.update(
+            (keys.due(job, due_ms, at), rows.DUE_RETRY) for at, job in enumerate(jobs, self.execution)
+        )
         self.execution = failed.end
 
     @rule(data=st.data())
     def remove(self, data: st.DataObject) -> None:
-        there = sorted(self.kinds)
+        there = sorted(self.entry_types)
         at = data.draw(st.integers(0, max(0, len(there) - 1)))
         named = there[at : at + data.draw(st.integers(0, 90)) : data.draw(st.integers(1, 3))]
         absent = [keys.due(job, START_MS + 250) for job in data.draw(st.lists(st.integers(1, MAX_JOBS), max_size=3))]
         assert due_rows.remove_named(self.context.writer, [*absent, *named]) == {
-            key: self.kinds.pop(key) for key in named
+            key: self.entry_types.pop(key) for key in named
         }
 
     @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
@@ -153,22 +157,22 @@ class DueIndex(RuleBasedStateMachine):
             newest = {key[keys.DUE_SHARD]: key for key in gone}
             assert all(key > newest.get(key[keys.DUE_SHARD], b"") for key in left)
             asked = sorted(gone, key=lambda key: key[keys.DUE_SHARD.stop :])
-        jobs = [key for key in asked if self.kinds[key] != rows.DUE_RETRY]
+        jobs = [key for key in asked if self.entry_types[key] != rows.DUE_RETRY]
         assert taken.jobs == [key[keys.DUE_JOB] for key in jobs]
         assert taken.places == [key[keys.DUE_PLACE] for key in jobs]
         assert taken.retries == [
-            keys.unpack_id(key[keys.DUE_EXECUTION]) for key in asked if self.kinds[key] == rows.DUE_RETRY
+            keys.unpack_id(key[keys.DUE_EXECUTION]) for key in asked if self.entry_types[key] == rows.DUE_RETRY
         ]
         assert more == (len(ready) > limit)
         for key in asked:
-            del self.kinds[key]
+            del self.entry_types[key]
 
     def ready(self, shards: set[int]) -> list[bytes]:
         """Returns the due keys in firing order: a shard continues to the end of another shard's first second."""
         left = {
             shard: sorted(
                 key
-                for key in self.kinds
+                for key in self.entry_types
                 if key[keys.DUE_SHARD] == keys.due_shard(shard) and keys.due_ms_of(key) <= START_MS
             )
             for shard in shards
@@ -184,11 +188,11 @@ class DueIndex(RuleBasedStateMachine):
 
     @invariant()
     def is_the_same(self) -> None:
-        if not hasattr(self, "kinds"):
+        if not hasattr(self, "entry_types"):
             return
-        assert dict(self.node.table("due")) == self.kinds
-        assert self.context.due.next_due_ms(SHARDS) == min(map(keys.due_ms_of, self.kinds), default=None)
-        for key in list(self.kinds)[:3]:
+        assert dict(self.node.table("due")) == self.entry_types
+        assert self.context.due.next_due_ms(SHARDS) == min(map(keys.due_ms_of, self.entry_types), default=None)
+        for key in list(self.entry_types)[:3]:
             assert self.context.due.contains(key)
         assert not self.context.due.contains(keys.due(1, START_MS + 7))
 

@@ -52,7 +52,7 @@ def check_reads(node: Node, model: Model, rng: random.Random) -> None:
         assert columns[name].tolist() == [getattr(one, name) for one in objects]
     assert columns.each(lambda traits: traits.queue).tolist() == [catalog.find_queue(model[job].queue) for job in jobs]
     assert [*columns.counts.items()] == [*Counter(catalog.traits_of(ids.tolist())).items()]
-    encoded, tenants = catalog.kinds(ids)
+    encoded, tenants = catalog.worker_settings(ids)
     assert tenants == [model[job].tenant for job in jobs]
     kinds = [*map(worker_pb2.JobKind.FromString, encoded)]
     for name in ("namespace", "queue", "max_attempts"):
@@ -105,5 +105,5 @@ def test_tenants_and_concurrency_keys_share_one_stored_and_decoded_copy_of_the_s
     assert sum(key[0] == keys.SETTINGS for key, _ in node.table("interned")) == 1
     ids = arrays.id_range(1, 100)
     assert len({*map(id, node.machine.catalog.columns(ids).settings())}) == 1
-    kinds, tenants = node.machine.catalog.kinds(ids)
+    kinds, tenants = node.machine.catalog.worker_settings(ids)
     assert (len(set(kinds)), tenants) == (1, [f"t{n % 3}" for n in range(100)])

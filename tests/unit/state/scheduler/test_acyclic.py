@@ -2,7 +2,7 @@ import gc
 import weakref
 
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, Runs
-from raftsched.state.scheduler.tenant_queues import Kind, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueues
 
 
 class Entry(bytearray):
@@ -10,7 +10,7 @@ class Entry(bytearray):
 
 
 def backlog(tenants: int) -> TenantQueues:
-    queues = TenantQueues(1, lambda _: Kind(0, "h", "default", 1, 1, None), set(), {}, {})
+    queues = TenantQueues(1, lambda _: LaneGroup(0, "h", "default", 1, 1, None), set(), {}, {})
     queues.add(Runs(1, 0, 0, tenants, [*range(tenants)], [*range(tenants)], [bytes(ENTRY_BYTES)] * tenants))
     return queues
 

@@ -49,7 +49,7 @@ def evaluate_alerts(node: Node, watch: JobWatch | None = None, after_ms: int = 0
     watch = watch or JobWatch(node.machine)
     for _ in range(200):
         report = new_report(node)
-        if not watch.step(node.now_ms, report):
+        if not watch.poll(node.now_ms, report):
             return alert_events(node)
         node.do(report)
     raise AssertionError("the alert evaluation never becomes idle")

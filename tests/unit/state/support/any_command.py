@@ -98,9 +98,11 @@ class AnyCommand(AnyOrder):
     @precondition(lambda self: self.node.machine.level > 2)
     @rule(batch=st.integers(1, 3), steps_ago=st.sampled_from([-1, 0, 1, 200]), queue=st.sampled_from(QUEUES))
     def record_timings(self, batch: int, steps_ago: int, queue: str) -> None:
-        step_ms = history_rows.step_of(self.node.now_ms) - steps_ago * history_rows.STEP_MS
+        bucket_ms = history_rows.bucket_of(self.node.now_ms) - steps_ago * history_rows.BUCKET_MS
         figures = [history_rows.Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20).pack()]
-        self.node.want(Done, command_pb2.RecordTimings(batch=batch, step_ms=step_ms, queues=[queue], figures=figures))
+        self.node.want(
+            Done, command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_ms, queues=[queue], figures=figures)
+        )
 
     @precondition(lambda self: self.node.machine.level > 2)
     @rule(
@@ -274,7 +276,7 @@ class AnyCommand(AnyOrder):
         action = self.node.want(BulkActionCreated, create).action
         if "DELETE" in kind:
             self.series = {job: series for job, series in self.series.items() if job not in items}
-        self.node.want(Done, command_pb2.BulkStep(action=action, items=sorted(items, reverse="REPLAY" not in kind)))
+        self.node.want(Done, command_pb2.BulkSlice(action=action, items=sorted(items, reverse="REPLAY" not in kind)))
         self.node.do(command_pb2.CancelBulkAction(action=action))
 
     # --- workers ---

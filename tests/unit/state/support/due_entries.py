@@ -1,10 +1,15 @@
 """Lists the due index entry by entry."""
 
-from raftsched.store.due import spans
+from raftsched.store.due import ranges
 from raftsched.store.environment import Reads
 
 
 def due_entries(reader: Reads) -> list[tuple[bytes, bytes]]:
     """Returns the key and kind of every entry, in the stored order."""
-    chunks = (spans.chunk_of(*row) for row in reader.cursor(reader.tables.due))
-    return [(span.key_of(job), span.kind) for chunk in chunks for span in spans.each(chunk) for job in span.jobs]
+    chunks = (ranges.chunk_of(*row) for row in reader.cursor(reader.tables.due))
+    return [
+        (due_range.key_of(job), due_range.kind)
+        for chunk in chunks
+        for due_range in ranges.each(chunk)
+        for job in due_range.jobs
+    ]

@@ -268,7 +268,7 @@ def _usual_values(node: Node, job: int, block: Leased) -> dict[str, Any]:
         "scope": limit_pb2.LIMIT_SCOPE_TENANT,
         "mode": access_pb2.ACCESS_MODE_ENFORCE,
         "fingerprint": bytes(16),
-        "step_ms": history_rows.step_of(node.now_ms),
+        "bucket_ms": history_rows.bucket_of(node.now_ms),
         "figures": [history_rows.Figures(waits=1).pack()],
     }
 

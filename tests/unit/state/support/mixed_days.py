@@ -312,11 +312,11 @@ class MixedDay:
         if not self.node.machine.rewind.phase:
             # Only cron jobs are checked, because an interval may legitimately wait for a distant first tick.
             crons = {keys.unpack_tick(key)[0] for key, _ in self.node.table("ticks")}
-            for job_key, job_row in self.node.table("jobs"):
+            for packed_job, job_row in self.node.table("jobs"):
                 job = rows.JobRow.unpack(job_row)
                 if job.schedule in crons and job.state in (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED):
                     is_near = job.scheduled_for_ms < self.node.now_ms + 2 * MINUTE_MS
-                    assert is_near, f"job {keys.unpack_id(job_key)} still follows the wrong clock"
+                    assert is_near, f"job {keys.unpack_id(packed_job)} still follows the wrong clock"
 
     def finish(self) -> None:
         """Checks that a healthy worker finishes every execution, and that deleting all jobs leaves no rows."""
@@ -326,7 +326,7 @@ class MixedDay:
             node.do(command_pb2.DeleteLimit(scope=scope, name=name))
         for session in sorted(node.machine.sessions):
             node.do(command_pb2.CloseSession(session=session))
-        jobs = [keys.unpack_id(job_key) for job_key, _ in node.table("jobs")]
+        jobs = [keys.unpack_id(packed_job) for packed_job, _ in node.table("jobs")]
         for job in jobs:
             node.do(command_pb2.PauseJob(job=job))
         # A day covers backoffs that the small rewinds have delayed, but not one that a jump of three days has.

@@ -128,8 +128,8 @@ class _Ending(Node):
             self._run_until_idle()
 
     def _is_dead_step(self, job: int) -> bool:
-        row, job_key = self.job(job), keys.pack_id(job)
-        is_declared = would_be_recreated(self.machine._context, job_key, self._row("jobs", job_key))
+        row, packed_job = self.job(job), keys.pack_id(job)
+        is_declared = would_be_recreated(self.machine._context, packed_job, self._row("jobs", packed_job))
         return row.state == rows.JOB_UPSTREAM_FAILED and not row.last_execution and not is_declared
 
     def delete_resources(self) -> None:
@@ -190,7 +190,7 @@ class _Ending(Node):
             if (deadline_ms := self.machine.next_deadline_ms()) is not None and deadline_ms <= self.now_ms:
                 self.tick()
             for loop in loops:
-                loop.step(self._monotonic_s)
+                loop.poll(self._monotonic_s)
             if self.machine.applied_index == index:
                 # The empty entry replaces the effects of the last command.
                 self.batch()

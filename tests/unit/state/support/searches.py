@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from raftsched.state.queries.pages import Position
-from raftsched.state.queries.search.steps import Step, take
+from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
@@ -13,14 +13,14 @@ from raftsched.v1 import execution_pb2
 
 
 def page_of(
-    scan: Iterable[Step[Position]], limit: int = 1_000, max_cost: int = 10**9
+    scan: Iterable[Progress[Position]], limit: int = 1_000, max_cost: int = 10**9
 ) -> tuple[list[int], Position | None]:
     page = take(scan, limit=limit, max_cost=max_cost)
     return [number for number, _ in page.items], page.next
 
 
 def all_pages(
-    scan: Callable[[Any], Iterable[Step[Any]]], start: Any, limit: int = 1_000, max_cost: int = 10**9
+    scan: Callable[[Any], Iterable[Progress[Any]]], start: Any, limit: int = 1_000, max_cost: int = 10**9
 ) -> list[int]:
     found: list[int] = []
     while start is not None:
@@ -43,7 +43,7 @@ def check_index(view: View) -> None:
     view.catch_up()
     for key, value in view.cursor(view.tables.execution_index):
         kind, block = key[0], keys.unpack_id(key[1:])
-        if kind in execution_index.KINDS:
+        if kind in execution_index.INDEX_STATES:
             assert any(value)
             digits = enumerate(f"{int.from_bytes(value):b}"[::-1], block << execution_index.SECTION_BITS)
             indexed |= {(execution, kind) for execution, digit in digits if digit == "1"}
@@ -55,9 +55,9 @@ def check_index(view: View) -> None:
             entry = execution, execution_index.RESOLVED if row.replayed_as else row.status
             assert entry in indexed or execution <= unindexed, f"the index lacks {entry}"
             indexed.discard(entry)
-        for bits in execution_index.SPAN_BITS:
+        for bits in execution_index.BOUNDS_BITS:
             spans.discard((bits, execution >> bits))
             if execution > unindexed:
-                earliest_ms, latest_ms = execution_index.span_ms(view, bits, execution) or (1, 0)
+                earliest_ms, latest_ms = execution_index.time_bounds_ms(view, bits, execution) or (1, 0)
                 assert earliest_ms <= change_ms(row) <= latest_ms, f"execution {execution} is outside its span"
     assert not indexed | spans, f"the index has too much: {indexed | spans}"

@@ -204,7 +204,7 @@ def test_large_results_are_spread_over_blocks(kept: Kept) -> None:
 
 
 def test_bytes_that_straddle_two_ids_are_not_mistaken_for_an_id(kept: Kept) -> None:
-    block = blocks.Block(blocks.pack(kept.batch([256, 1, 65_536], ExecutionState.PENDING)))
+    block = blocks.ExecutionBlock(blocks.pack(kept.batch([256, 1, 65_536], ExecutionState.PENDING)))
     assert block.row(keys.pack_id(65_536)) == kept.rows[65_536]
 
 
@@ -213,6 +213,6 @@ def test_a_missing_execution_and_a_torn_block_are_reported(kept: Kept) -> None:
         kept.executions.read(arrays.ints([1]))
     value = blocks.pack(kept.new(20))
     with pytest.raises(StoreCorrupt):
-        blocks.Block(value[:-1])
+        blocks.ExecutionBlock(value[:-1])
     with pytest.raises(StoreCorrupt):
-        blocks.Block(value).row(keys.pack_id(21))
+        blocks.ExecutionBlock(value).row(keys.pack_id(21))

@@ -37,7 +37,7 @@ def any_row(chance: random.Random) -> bytes:
 
 def append(writer: Writer, first: int, count: int) -> dict[bytes, bytes]:
     chance = random.Random(first)
-    new = {job_key: any_row(chance) for job_key in id_columns.pack_id_range(first, count)}
+    new = {packed_job: any_row(chance) for packed_job in id_columns.pack_id_range(first, count)}
     job_table.append(writer, list(new), list(new.values()))
     return new
 
@@ -46,9 +46,9 @@ def change_some(writer: Writer, model: dict[bytes, bytes], chance: random.Random
     some = chance.sample(list(model), min(len(model), chance.choice((1, 5, 60))))
     match chance.choice(("put", "put_heads", "arrays", "delete")):
         case "put":
-            for job_key in some:
-                model[job_key] = any_row(chance)
-                job_table.put(writer, job_key, model[job_key])
+            for packed_job in some:
+                model[packed_job] = any_row(chance)
+                job_table.put(writer, packed_job, model[packed_job])
         case "put_heads":
             model |= {key: rows.changed_job(model[key], scheduled_for_ms=chance.getrandbits(40)) for key in some}
             job_table.put_heads(writer, some, [model[key] for key in some])
@@ -59,8 +59,8 @@ def change_some(writer: Writer, model: dict[bytes, bytes], chance: random.Random
             model |= {key: rows.changed_job(model[key], last_execution=key) for key in some}
         case "delete":
             job_table.delete(writer, sorted(some))
-            for job_key in some:
-                del model[job_key]
+            for packed_job in some:
+                del model[packed_job]
 
 
 def check_reads(writer: Writer, model: dict[bytes, bytes], asked: list[bytes]) -> None:

@@ -19,7 +19,7 @@ _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
 def repair_history(
-    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int
+    context: ApplyContext, timetable: Timetable, packed_job: bytes, job_row: bytes, after_ms: int
 ) -> int | None:
     """Flags the job's future ticks that have run, and deletes its records of skipped ticks after `after_ms`.
 
@@ -30,14 +30,14 @@ def repair_history(
     * If the job may have had a tick by that time, its schedule has already begun, and the result is 0: no bound.
     * If the job has had no tick, the result is MAX_MS.
     """
-    rewind, job = context.rewind, keys.unpack_id(job_key)
+    rewind, job = context.rewind, keys.unpack_id(packed_job)
     if rewind.scanned_job != job:
         rewind.scanned_job, rewind.earliest_ms = job, keys.MAX_MS
         rewind.scan_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
-        for waiting in overlap_queue.of_job(context, job_key):
+        for waiting in overlap_queue.of_job(context, packed_job):
             if waiting.cause in _OF_SCHEDULE and _is_ahead(context, waiting.scheduled_for_ms):
-                ran_ahead.note(context, job_key, waiting.scheduled_for_ms, None)
-    is_done = _flag_future_ticks(context, job_key) and _retract_skips(context, timetable, job_key, after_ms)
+                ran_ahead.note(context, packed_job, waiting.scheduled_for_ms, None)
+    is_done = _flag_future_ticks(context, packed_job) and _retract_skips(context, timetable, packed_job, after_ms)
     return rewind.earliest_ms if is_done else None
 
 
@@ -70,7 +70,7 @@ def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
     return tick_ms > rewind.to_ms
 
 
-def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
+def _flag_future_ticks(context: ApplyContext, packed_job: bytes) -> bool:
     """Flags the future ticks that have executions, newest first. Returns whether the scan is complete."""
     rewind = context.rewind
     for _ in range(AT_ONCE):
@@ -83,28 +83,28 @@ def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
         context.writer.written_rows += 1
         if execution_row is None:
             rewind.earliest_ms = 0
-            rewind.scan_at = keys.unpack_id(beyond_gap(context.writer, job_key, execution_key))
+            rewind.scan_at = keys.unpack_id(beyond_gap(context.writer, packed_job, execution_key))
             continue
         rewind.scan_at = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
         tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
         if rows.cause_of(execution_row) not in _OF_SCHEDULE:
             continue
         if _is_ahead(context, tick_ms):
-            ran_ahead.note(context, job_key, tick_ms, execution_key)
-        elif not ran_ahead.has_run(context, job_key, tick_ms):
+            ran_ahead.note(context, packed_job, tick_ms, execution_key)
+        elif not ran_ahead.has_run(context, packed_job, tick_ms):
             # Ticks ascend with execution ids, except for those that an earlier rewind has flagged. This tick is in the
             # past and not flagged, so the ticks of all older executions are in the past too, and the scan ends.
             rewind.scan_at = 0
     return not rewind.scan_at
 
 
-def _retract_skips(context: ApplyContext, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:
+def _retract_skips(context: ApplyContext, timetable: Timetable, packed_job: bytes, after_ms: int) -> bool:
     """Deletes or shortens the job's skipped ranges after `after_ms`. Returns whether none is left to repair."""
     table = context.tables.skipped
     for _ in range(AT_ONCE):
         cursor = context.writer.cursor(table)
-        found = cursor.prev() if cursor.set_range(job_key + keys.LAST_ID) else cursor.last()
-        if not found or not cursor.key().startswith(job_key):
+        found = cursor.prev() if cursor.set_range(packed_job + keys.LAST_ID) else cursor.last()
+        if not found or not cursor.key().startswith(packed_job):
             return True
         key, skipped = cursor.key(), rows.SkippedRow.unpack(cursor.value())
         first_ms = keys.unpack_pair(key)[1]
@@ -123,9 +123,9 @@ def _cut(timetable: Timetable, first_ms: int, skipped: rows.SkippedRow, until_ms
         if timetable.after(last_ms) is not None:
             return rows.SkippedRow(skipped.reason, 1 + more, last_ms)
     # The ticks are assumed to be evenly spaced. That is exact for an interval, and an estimate for an irregular cron.
-    span_ms, gaps = skipped.last_scheduled_for_ms - first_ms, max(1, skipped.count - 1)
-    more = (until_ms - first_ms) * gaps // span_ms
-    length_ms = more * span_ms // gaps
+    total_ms, gaps = skipped.last_scheduled_for_ms - first_ms, max(1, skipped.count - 1)
+    more = (until_ms - first_ms) * gaps // total_ms
+    length_ms = more * total_ms // gaps
     return rows.SkippedRow(
         skipped.reason, 1 + more, first_ms + length_ms - (0 if timetable.is_interval else length_ms % SECOND_MS)
     )

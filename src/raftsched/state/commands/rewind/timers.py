@@ -1,17 +1,17 @@
 """Repairs timers that were started while the clock was ahead, such as backoffs, run timeouts and session expiries.
 
-The sweep in steps.py calls each `repair_…` function with the key and value of one row. A timer that started in what is
+The sweep in slices.py calls each `repair_…` function with the key and value of one row. A timer that started in what is
 now the future is moved back, so that it keeps the time that it had left. Other rows stay unchanged.
 """
 
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.scheduler.limits import slot_of_row
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.due import spans
+from raftsched.store.due import ranges
 from raftsched.store.executions import dedup_rows, families
 from raftsched.store.executions.dedup_rows import DedupRow
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -65,16 +65,16 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
 
 def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> bool:
     """Moves back the end of each backoff or snooze in a row of the due index. Returns True if it stopped early."""
-    chunk = spans.chunk_of(key, value)
-    if rows.DUE_RETRY not in chunk[spans.KINDS]:
+    chunk = ranges.chunk_of(key, value)
+    if rows.DUE_RETRY not in chunk[ranges.ENTRY_TYPES]:
         return False
     budget, has_moved = Budget(context.writer), False
-    for span in spans.each(chunk):
+    for due_range in ranges.each(chunk):
         # The next call starts at the same row, so it only gets further if this one has repaired something.
         if has_moved and budget.is_spent:
             return True
-        for job in span.jobs if span.kind == rows.DUE_RETRY else ():
-            has_moved |= _move_retry(context, span.key_of(job))
+        for job in due_range.jobs if due_range.entry_type == rows.DUE_RETRY else ():
+            has_moved |= _move_retry(context, due_range.key_of(job))
     return False
 
 
@@ -116,7 +116,7 @@ def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits_eased([slot])
 
 
-def repair_background_step(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
+def repair_background_work(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     if keys.unpack_deadline(deadline)[1] > context.now_ms:
         _move_deadline(context, deadline, context.now_ms)
 
@@ -124,7 +124,7 @@ def repair_background_step(context: ApplyContext, deadline: bytes, _value: bytes
 def repair_backfill(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     key = backfill_key(keys.unpack_deadline(deadline)[2])
     row = BackfillRow.unpack(context.writer.get_all(context.tables.backfills, [key])[0])
-    next_ms = context.now_ms + max(row.interval_ms, backfill_steps.WAIT_MS)
+    next_ms = context.now_ms + max(row.interval_ms, backfill_slices.WAIT_MS)
     if row.next_ms > next_ms:
         _move_deadline(context, deadline, next_ms)
         context.writer.put(context.tables.backfills, key, replace(row, next_ms=next_ms).pack())

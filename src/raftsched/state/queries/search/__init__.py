@@ -1,4 +1,4 @@
 """Searches jobs and executions by filter, for list calls and bulk actions.
 
-A search depends only on the store, and can stop and resume at any point. Start at `steps.py`.
+A search depends only on the store, and can stop and resume at any point. Start at `progress.py`.
 """

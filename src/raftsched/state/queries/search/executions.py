@@ -14,7 +14,7 @@ import numpy as np
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
-from raftsched.state.queries.search.steps import STEP_COST, Step
+from raftsched.state.queries.search.progress import PROGRESS_COST, Progress
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.cursors import end_keys, rows_beyond
@@ -40,7 +40,7 @@ _DEAD_LETTER = np.dtype([("namespace", ">u4"), ("dead_ms", ">i8"), ("execution",
 
 def newest_first(
     view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False
-) -> Iterator[Step[int]]:
+) -> Iterator[Progress[int]]:
     """Scans matching executions from `newest_id` down. That execution need not exist.
 
     With `only_failed`, the scan may omit executions that have never failed.
@@ -53,28 +53,28 @@ def newest_first(
     return heapq.merge(*scans, key=attrgetter("position"), reverse=True)
 
 
-def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Step[int]]:
+def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Progress[int]]:
     """Scans the history of the filter's job, from its execution `link` back."""
     return _scan_history(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
 
 
-def _scan_history(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Step[int]]:
+def _scan_history(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Progress[int]]:
     for execution, execution_row, previous in chain(view, job, link):
         matcher.cost += LOOKUP_COST
         if execution_row is not None and matcher.matches(execution, execution_row):
-            yield Step(execution, matcher.take_cost(), (execution, execution_row))
-        elif matcher.cost >= STEP_COST:
-            yield Step(previous, matcher.take_cost())
+            yield Progress(execution, matcher.take_cost(), (execution, execution_row))
+        elif matcher.cost >= PROGRESS_COST:
+            yield Progress(previous, matcher.take_cost())
 
 
 def chain(view: View, job: int, link: int) -> Iterator[tuple[int, bytes | None, int]]:
     """Yields a job's executions from `link` back, as (id, row or None if removed, id of the previous execution)."""
-    reader, job_key = ExecutionReader(view), keys.pack_id(job)
+    reader, packed_job = ExecutionReader(view), keys.pack_id(job)
     while link:
         execution_row = reader.get(keys.pack_id(link))
         if execution_row is None:
-            previous = keys.unpack_id(beyond_gap(view, job_key, keys.pack_id(link)))
-        elif execution_row[rows.EXECUTION_JOB] == job_key:
+            previous = keys.unpack_id(beyond_gap(view, packed_job, keys.pack_id(link)))
+        elif execution_row[rows.EXECUTION_JOB] == packed_job:
             previous = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
         else:
             return
@@ -84,7 +84,7 @@ def chain(view: View, job: int, link: int) -> Iterator[tuple[int, bytes | None, 
 
 def dead_letters(
     view: View, wanted: ExecutionFilter, after: tuple[int, int], *, backwards: bool = False
-) -> Iterator[Step[tuple[int, int]]]:
+) -> Iterator[Progress[tuple[int, int]]]:
     """Scans a namespace's unresolved dead letters in order of failure time, starting past the (time, id) in `after`."""
     namespace_key = view.get(view.tables.interned, keys.interned(keys.NAMESPACE, wanted.namespace))
     if namespace_key is None:
@@ -104,12 +104,12 @@ def dead_letters(
             matcher.cost += LOOKUP_COST
             if matcher.candidate_matches(execution, execution_row):
                 before = execution + 1 if backwards else execution - 1
-                yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
-            elif matcher.cost >= STEP_COST:
-                yield Step((dead_ms, execution), matcher.take_cost())
+                yield Progress((dead_ms, before), matcher.take_cost(), (execution, execution_row))
+            elif matcher.cost >= PROGRESS_COST:
+                yield Progress((dead_ms, execution), matcher.take_cost())
         matcher.cost += LOOKUP_COST * (len(ids) - len(found))
-        if matcher.cost >= STEP_COST:
-            yield Step((entries["dead_ms"].item(-1), ids.item(-1)), matcher.take_cost())
+        if matcher.cost >= PROGRESS_COST:
+            yield Progress((entries["dead_ms"].item(-1), ids.item(-1)), matcher.take_cost())
 
 
 def _windows(index_keys: Iterator[bytes], namespace: int, times_ms: range) -> Iterator[Records]:
@@ -135,7 +135,7 @@ def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
     return Counter(rows.number_at(found[1], rows.EXECUTION_JOB) for _, _, found in islice(scan, most) if found)
 
 
-def dead_span_ms(view: View, namespace: int) -> tuple[int, int]:
+def dead_bounds_ms(view: View, namespace: int) -> tuple[int, int]:
     """Returns the failure times of a namespace's oldest and newest unresolved dead letter; zeros if it has none."""
     ends = end_keys(view.cursor(view.tables.dead_letters), keys.pack_small_id(namespace))
     times_ms = [dead_ms for _, dead_ms, _ in map(keys.unpack_dead_letter, ends)]
@@ -162,20 +162,20 @@ class _Search:
         self._view = view
         self._reader = ExecutionReader(view)
         self._matcher = matcher
-        self._kinds = self._matcher.kinds()
+        self._index_states = self._matcher.index_states()
         self._unindexed = execution_index.unindexed_until(view)
         self._window = _WINDOW
 
-    def scan(self, newest: int) -> Iterator[Step[int]]:
+    def scan(self, newest: int) -> Iterator[Progress[int]]:
         matcher = self._matcher
         while newest > 0:
             ids, newest = self._candidates(newest)
             if len(ids):
                 yield from self._matches(ids)
-            if newest > 0 and matcher.cost >= STEP_COST:
-                yield Step(newest, matcher.take_cost())
+            if newest > 0 and matcher.cost >= PROGRESS_COST:
+                yield Progress(newest, matcher.take_cost())
 
-    def _matches(self, ids: Ints) -> Iterator[Step[int]]:
+    def _matches(self, ids: Ints) -> Iterator[Progress[int]]:
         matcher = self._matcher
         found, _ = self._reader.find(ids)
         found = found.where(matcher.may_match(found))
@@ -183,29 +183,29 @@ class _Search:
         for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
             if matcher.candidate_matches(execution, execution_row):
                 self._window = _WINDOW
-                yield Step(execution, matcher.take_cost(), (execution, execution_row))
-            elif matcher.cost >= STEP_COST:
-                yield Step(execution - 1, matcher.take_cost())
+                yield Progress(execution, matcher.take_cost(), (execution, execution_row))
+            elif matcher.cost >= PROGRESS_COST:
+                yield Progress(execution - 1, matcher.take_cost())
 
     def _candidates(self, newest: int) -> tuple[Ints, int]:
         """Returns the next ids to read, at or below `newest`, and the id at which to continue after them."""
         is_indexed = newest > self._unindexed
         if is_indexed and self._matcher.is_timed:
             self._matcher.cost += LOOKUP_COST
-            for bits in execution_index.SPAN_BITS:
-                span = execution_index.span_ms(self._view, bits, newest)
-                if span is not None and not self._matcher.overlaps(*span):
+            for bits in execution_index.BOUNDS_BITS:
+                time_bounds = execution_index.time_bounds_ms(self._view, bits, newest)
+                if time_bounds is not None and not self._matcher.overlaps(*time_bounds):
                     return _NO_IDS, max((newest >> bits << bits) - 1, self._unindexed)
-        if is_indexed and self._kinds is not None:
+        if is_indexed and self._index_states is not None:
             self._matcher.cost += _WINDOW_COST
-            return self._of_kinds(self._kinds, newest)
+            return self._of_kinds(self._index_states, newest)
         self._matcher.cost += _WINDOW_COST * self._window // _WINDOW
         newest = self._reader.newest_until(newest)
         first = max(0, newest + 1 - self._window)
         return arrays.id_range(first, newest + 1 - first), first - 1
 
-    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[Ints, int]:
-        base, bits = execution_index.nearest_section(self._view, kinds, newest)
+    def _of_kinds(self, index_states: list[int], newest: int) -> tuple[Ints, int]:
+        base, bits = execution_index.nearest_section(self._view, index_states, newest)
         if newest - base < bits.bit_length():
             bits &= (2 << newest - base) - 1
         newest = base + bits.bit_length() - 1

@@ -70,15 +70,15 @@ class _Matcher:
             self._profiles[profile] = known
         return known
 
-    def _parent_matches(self, job_key: bytes) -> bool:
-        if (job := keys.unpack_id(job_key)) not in self._siblings:
+    def _parent_matches(self, packed_job: bytes) -> bool:
+        if (job := keys.unpack_id(packed_job)) not in self._siblings:
             self.cost += DECODE_COST
             if (found := families.range_of(self._view, job)) is None:
                 return False
             self._siblings, self._parent_of_siblings = found.jobs, families.get(self._view, found.family).job
         return self._parent_of_siblings == self._parent
 
-    def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
+    def _tail_matches(self, packed_job: bytes, job_row: bytes) -> bool:
         """Whether the job's name and labels, which are at the end of its row, match the filter."""
         for packed in self._packed_labels:
             # For bytes, `find` is faster than `in`.
@@ -87,7 +87,7 @@ class _Matcher:
         is_misnamed = self._name_part and (
             job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME or self._name_part not in _folded(rows.job_name(job_row))
         )
-        if is_misnamed and not (self._step_part and self._step_matches(keys.unpack_id(job_key))):
+        if is_misnamed and not (self._step_part and self._step_matches(keys.unpack_id(packed_job))):
             return False
         if not self._labels:
             return True
@@ -119,20 +119,20 @@ class JobMatcher(_Matcher):
             jobs = [job for job in jobs if self._profiles.get(job[1][rows.JOB_PROFILE], True)]
         return jobs
 
-    def matches(self, job_key: bytes, job_row: bytes) -> bool:
+    def matches(self, packed_job: bytes, job_row: bytes) -> bool:
         self.cost += 1
         return (
-            (not self._needs_tail or self._tail_matches(job_key, job_row))
+            (not self._needs_tail or self._tail_matches(packed_job, job_row))
             and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
-            and (not self._parent or self._parent_matches(job_key))
-            and (not self._only_recurring or self._recurs(job_key, job_row))
+            and (not self._parent or self._parent_matches(packed_job))
+            and (not self._only_recurring or self._recurs(packed_job, job_row))
             and (not self._state or self._state_matches(job_row))
             and (not self._last_outcomes or self._outcome_matches(job_row))
         )
 
-    def _recurs(self, job_key: bytes, job_row: bytes) -> bool:
+    def _recurs(self, packed_job: bytes, job_row: bytes) -> bool:
         self.cost += LOOKUP_COST
-        return is_recurring(self._view, job_key, job_row)
+        return is_recurring(self._view, packed_job, job_row)
 
     def _state_matches(self, job_row: bytes) -> bool:
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
@@ -161,24 +161,24 @@ class ExecutionMatcher(_Matcher):
         self.jobs = {wanted.job_id} if wanted.job_id else None
         if wanted.job_name:
             self.jobs = jobs_of_name(view, wanted.namespace, wanted.job_name)
-        self._job_keys = (b"",) if self.jobs is None else tuple(map(keys.pack_id, self.jobs))
+        self._packed_jobs = (b"",) if self.jobs is None else tuple(map(keys.pack_id, self.jobs))
         self._error_part = _folded(wanted.error_contains)
         self._needs_error = needs_error or bool(wanted.error_class or wanted.error_contains or wanted.failure_group)
         self.is_timed = wanted.HasField("since") or wanted.HasField("until")
         self.since_ms = _bound_ms(wanted.since)
         self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
 
-    def kinds(self) -> list[int] | None:
-        """Returns the kinds of execution, mostly states, whose bitmaps in the execution index cover all matches.
+    def index_states(self) -> list[int] | None:
+        """Returns the index states whose bitmaps in the execution index cover all matches.
 
         Returns None if an execution that succeeded without a failure can match, because the index does not list those.
         """
         if ExecutionState.SUCCEEDED in self._states and not self._needs_error:
             return None
-        kinds = [kind for kind in execution_index.KINDS if kind in self._states]
+        index_states = [one for one in execution_index.INDEX_STATES if one in self._states]
         if ExecutionState.DEAD_LETTER in self._states and not self._wanted.unresolved:
-            kinds.append(execution_index.RESOLVED)
-        return kinds
+            index_states.append(execution_index.RESOLVED)
+        return index_states
 
     def overlaps(self, earliest_ms: int, latest_ms: int) -> bool:
         return self.since_ms <= latest_ms and earliest_ms < self.until_ms
@@ -188,7 +188,7 @@ class ExecutionMatcher(_Matcher):
         self.cost += DECODE_COST + len(found) // 4
         may_match: Mask = self._has_state[found["status"]]
         if self.jobs is not None:
-            may_match &= np.isin(found["job"], arrays.unpack(b"".join(self._job_keys)))
+            may_match &= np.isin(found["job"], arrays.unpack(b"".join(self._packed_jobs)))
         if self._needs_error:
             may_match &= found.has_tail
         if self._names:
@@ -200,7 +200,7 @@ class ExecutionMatcher(_Matcher):
     def matches(self, execution: int, execution_row: bytes) -> bool:
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
-            and execution_row.startswith(self._job_keys)
+            and execution_row.startswith(self._packed_jobs)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
             and self.candidate_matches(execution, execution_row)
         )
@@ -216,10 +216,10 @@ class ExecutionMatcher(_Matcher):
             and (not self._needs_error or self._error_matches(execution, execution_row))
         )
 
-    def _job_matches(self, job_key: bytes) -> bool:
+    def _job_matches(self, packed_job: bytes) -> bool:
         self.cost += LOOKUP_COST
-        job_row = job_table.get_definition(self._view, job_key)
-        return job_row is not None and self._tail_matches(job_key, job_row)
+        job_row = job_table.get_definition(self._view, packed_job)
+        return job_row is not None and self._tail_matches(packed_job, job_row)
 
     def _error_matches(self, execution: int, execution_row: bytes) -> bool:
         if self._error_part:

@@ -69,10 +69,10 @@ def raise_and_resolve(context: ApplyContext) -> None:
 
 def _executions_and_jobs(change: Change) -> tuple[ExecutionBatch | None, list[bytes]]:
     """Returns the change's executions, or None for a change of jobs, and the key of each job."""
-    if change.job_keys:
-        return None, change.job_keys
+    if change.packed_jobs:
+        return None, change.packed_jobs
     batch = change.executions
-    return batch, batch.job_keys()
+    return batch, batch.packed_jobs()
 
 
 def _execution(batch: ExecutionBatch, offset: int) -> rows.ExecutionRow:
@@ -85,10 +85,10 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
         return
     if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
         return
-    batch, job_keys = _executions_and_jobs(change)
-    job_rows = dict(job_table.get_many(context.writer, job_keys))
-    for offset, job_key in enumerate(job_keys):
-        job, job_row = int.from_bytes(job_key), job_rows.get(job_key)
+    batch, packed_jobs = _executions_and_jobs(change)
+    job_rows = dict(job_table.get_many(context.writer, packed_jobs))
+    for offset, packed_job in enumerate(packed_jobs):
+        job, job_row = int.from_bytes(packed_job), job_rows.get(packed_job)
         if job_row is None:
             continue
         for rule in rules_of_job(groups, job, job_row):
@@ -114,8 +114,8 @@ def _breach(context: ApplyContext, rule: Rule, job_row: bytes, batch: ExecutionB
             return None
         facts.since_time.CopyFrom(alerts.to_timestamp(context.now_ms - delay_ms))
     elif rule.message.kind == ALERT_KIND_REPEATED_FAILURES:
-        job_key, needed = keys.pack_id(execution.job), rule.message.failures
-        earlier = job_history.newest_first(context.writer, job_key, execution.previous, needed - execution.failures)
+        packed_job, needed = keys.pack_id(execution.job), rule.message.failures
+        earlier = job_history.newest_first(context.writer, packed_job, execution.previous, needed - execution.failures)
         unsuccessful = takewhile(lambda found: found[1].status != ExecutionState.SUCCEEDED, earlier)
         facts.failures = execution.failures + sum(other.failures for _, other in unsuccessful)
         if facts.failures < needed:
@@ -130,7 +130,7 @@ def _start_delay_ms(context: ApplyContext, job_row: bytes, batch: ExecutionBatch
     """
     execution = _execution(batch, offset)
     if (
-        batch.ids.item(offset) in batch.tails
+        batch.had_earlier_attempt(offset)
         or execution.lost_leases
         or not context.catalog.has_profile(keys.pack_small_id(execution.profile))
     ):
@@ -141,9 +141,9 @@ def _start_delay_ms(context: ApplyContext, job_row: bytes, batch: ExecutionBatch
 
 def _resolve_cleared_alerts(context: ApplyContext, change: Change) -> None:
     by_job = context.alerts.by_job
-    batch, job_keys = _executions_and_jobs(change)
-    for offset, job_key in () if by_job.keys().isdisjoint(job_keys) else enumerate(job_keys):
-        for alert in list(by_job.get(job_key, {}).values()):
+    batch, packed_jobs = _executions_and_jobs(change)
+    for offset, packed_job in () if by_job.keys().isdisjoint(packed_jobs) else enumerate(packed_jobs):
+        for alert in list(by_job.get(packed_job, {}).values()):
             _resolve_if_cleared(context, alert, change, batch, offset)
 
 
@@ -192,9 +192,8 @@ def _may_have_cleared(
         delay_ms = _start_delay_ms(context, job_row, batch, offset)
         return delay_ms is not None and delay_ms <= rule.threshold_ms
     if alert.kind in (ALERT_KIND_STARTS_LATE, ALERT_KIND_SKIPPED):
-        return (change.type == _LEASED and batch.ids.item(offset) not in batch.tails) or (
-            was_last and change.type in _RUN_ENDS
-        )
+        is_first_lease = change.type == _LEASED and not batch.had_earlier_attempt(offset)
+        return is_first_lease or (was_last and change.type in _RUN_ENDS)
     if alert.kind == ALERT_KIND_DEAD_LETTER:
         return change.type == _SUCCEEDED or (
             change.type in _REPLAYED_OR_DISCARDED and batch.ids.item(offset) == alert.execution_id

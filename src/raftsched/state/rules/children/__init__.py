@@ -33,5 +33,5 @@ Invariants:
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
   longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.
 
-Cancels, replays and removals reach the children in bounded steps; see commands/family_walks.py.
+Cancels, replays and removals reach the children in bounded slices; see commands/family_walks.py.
 """

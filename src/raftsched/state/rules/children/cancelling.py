@@ -66,12 +66,12 @@ def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
         cancel_family(context, family)
 
 
-def cancel_below_job(context: ApplyContext, job_key: bytes) -> None:
+def cancel_below_job(context: ApplyContext, packed_job: bytes) -> None:
     """Cancels the families of the job's unfinished executions and unresolved dead letters.
 
     Cancelling only the job's executions would miss a dead letter's children, because a dead letter has already ended.
     """
-    job = keys.unpack_id(job_key)
+    job = keys.unpack_id(packed_job)
     if newest := next(_newest_families(context, job), None):
         family_walks.begin(context.writer, context.index, Walk(Action.CANCEL_JOB, job), (newest.id, 0))
 
@@ -93,9 +93,9 @@ def cancel_children(context: ApplyContext, jobs: range) -> None:
         # A child runs once, so it has one family.
         cancel_family(context, next(families.of_job(writer, job)))
     found = job_table.get_many(writer, map(keys.pack_id, jobs))
-    for job_key, job_row in found:
+    for packed_job, job_row in found:
         if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
-            set_cancelled(context, job_key, job_row)
+            set_cancelled(context, packed_job, job_row)
             writer.written_rows += _SINGLE_COST
     for execution_key, execution_row in context.executions.get_many([row[rows.JOB_LAST_EXECUTION] for _, row in found]):
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING:

@@ -15,7 +15,7 @@ from raftsched.store.executions import families
 
 # For each queue of deferred work (see store/executions/families.py), the function that handles one item. It gets the
 # last id of an item's key and the item's value, and may queue the item again.
-_STEPS = {
+_ADVANCE = {
     families.TO_RECHECK: waiting.recheck,
     families.TO_CREATE: spawning.create_page,
     families.TO_DISCARD: spawning.discard_page,
@@ -42,9 +42,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
 
 
 def advance(context: ApplyContext) -> None:
-    for queue, step in _STEPS.items():
+    for queue, advance in _ADVANCE.items():
         budget = Budget(context.writer)
         while not budget.is_spent and (item := next(families.scan(context.writer, queue), None)):
             key, value = item
             context.writer.delete(context.tables.families, key)
-            step(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)
+            advance(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)

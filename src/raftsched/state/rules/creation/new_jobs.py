@@ -145,24 +145,24 @@ def write_jobs(
         head = pack(state, 0, scheduled_for_ms, len(payload), profile_id, schedule_id, now_ms, 0, len(name))
         job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
-    job_keys = id_columns.pack_id_range(first, len(job_rows))
-    job_table.append(writer, job_keys, job_rows)
-    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, job_keys, job_rows)
+    packed_jobs = id_columns.pack_id_range(first, len(job_rows))
+    job_table.append(writer, packed_jobs, job_rows)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, job_rows)
     context.due.put_jobs(*due_first, rows.DUE_FIRST)
     context.due.put_jobs(*due_tick, rows.DUE_TICK)
     if any(jobs.payloads):
-        payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
+        payload_keys = [key for key, payload in zip(packed_jobs, jobs.payloads, strict=True) if payload]
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
-    traces.keep(context, trace_rows.OF_JOB, job_keys, jobs.traces)
+    traces.keep(context, trace_rows.OF_JOB, packed_jobs, jobs.traces)
     if stored_counts.PACKED_LABEL in b"".join(jobs.labels):
-        for job_key, labels in zip(job_keys, jobs.labels, strict=True):
+        for packed_job, labels in zip(packed_jobs, jobs.labels, strict=True):
             if stored_counts.PACKED_LABEL in labels:
-                stored_counts.update_job(context, job_key)
+                stored_counts.update_job(context, packed_job)
     if awaiting_ticks:
         writer.put_same(tables.awaiting_ticks, sorted(awaiting_ticks), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:
         delayed = sorted(jobs.delayed)
-        extra_keys = [keys.extra(job_keys[number], keys.EXTRA_DELAYED) for number in delayed]
+        extra_keys = [keys.extra(packed_jobs[number], keys.EXTRA_DELAYED) for number in delayed]
         writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])
     context.state.jobs += len(job_rows)
     return first

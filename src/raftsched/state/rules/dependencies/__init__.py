@@ -5,7 +5,7 @@ upstreams, or a single instance if all of its upstreams are one-offs. An instanc
 that tick, and starts at most one occurrence. The rows are defined in store/jobs/dependency_rows.py.
 
 * `new_edges` writes the dependencies of new jobs. `workflows` stores graphs that were created as a whole.
-* `work_queue` propagates outcomes in bounded steps. Start reading there.
+* `work_queue` propagates outcomes in bounded slices. Start reading there.
 * `instances` counts an outcome and evaluates the rule. `one_off_successes` and `recurring_successes` are its fast
   paths.
 * `kept_instances` bounds the stored instances. `excluded_upstreams` finds upstreams that will not run for a tick.

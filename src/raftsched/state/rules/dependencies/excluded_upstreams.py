@@ -27,10 +27,10 @@ _MAX_SKIP_ROWS_READ = 10
 _MAX_ANCESTORS = 1_000
 
 
-def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) -> bool:
+def is_tick_propagating(context: ApplyContext, packed_job: bytes, instance: bytes) -> bool:
     """Whether the tick may still reach the job, because the job or a transitive upstream has an instance for it."""
     writer, tables = context.writer, context.tables
-    found, seen = [job_key], {job_key}
+    found, seen = [packed_job], {packed_job}
     while found and len(seen) <= _MAX_ANCESTORS:
         key = found.pop()
         value = writer.get(tables.waits, key)
@@ -44,9 +44,9 @@ def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) 
     return False
 
 
-def is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
+def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether the job is cancelled or deleted."""
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
@@ -71,14 +71,14 @@ class ExclusionSearch:
         found = [upstream for upstream in self._recurring(wait) if self._is_excluded(upstream)]
         return found if found and not any(map(self._is_backfilled, self._roots(wait))) else []
 
-    def _is_excluded(self, job_key: bytes) -> bool:
+    def _is_excluded(self, packed_job: bytes) -> bool:
         """Whether the job is excluded, by a depth-first search of its upstreams.
 
         As soon as one upstream turns out not to be excluded, the same is true of every job on the path to it.
         """
-        known, path = self._known, [job_key]
+        known, path = self._known, [packed_job]
         waiting: dict[bytes, list[bytes]] = {}
-        while job_key not in known:
+        while packed_job not in known:
             job = path[-1]
             if job not in known and job not in waiting:
                 self.jobs_read += 1
@@ -94,10 +94,10 @@ class ExclusionSearch:
                 path.pop()
             else:
                 known.update(dict.fromkeys(path, False))
-        return known[job_key]
+        return known[packed_job]
 
-    def _wait(self, job_key: bytes) -> Wait | None:
-        value = self._context.writer.get(self._context.tables.waits, job_key)
+    def _wait(self, packed_job: bytes) -> Wait | None:
+        value = self._context.writer.get(self._context.tables.waits, packed_job)
         return Wait.unpack(value) if value is not None else None
 
     def _recurring(self, wait: Wait) -> list[bytes]:
@@ -119,36 +119,36 @@ class ExclusionSearch:
         seen = set(found)
         while found:
             self.jobs_read += 1
-            job_key = found.pop()
-            if (above := self._wait(job_key)) is None:
-                yield job_key
+            packed_job = found.pop()
+            if (above := self._wait(packed_job)) is None:
+                yield packed_job
             else:
                 found += [upstream for upstream in self._recurring(above) if upstream not in seen]
                 seen.update(id_columns.split_ids(above.upstreams))
 
-    def _has_instance(self, job_key: bytes) -> bool:
-        key = job_key + keys.pack_id(self._instance_ms)
+    def _has_instance(self, packed_job: bytes) -> bool:
+        key = packed_job + keys.pack_id(self._instance_ms)
         return self._context.writer.get(self._context.tables.waits, key) is not None
 
-    def _has_skipped(self, job_key: bytes) -> bool:
+    def _has_skipped(self, packed_job: bytes) -> bool:
         context, time_ms = self._context, self._instance_ms
         earlier = rows_beyond(
-            context.writer.cursor(context.tables.skipped), job_key + keys.pack_id(time_ms + 1), backwards=True
+            context.writer.cursor(context.tables.skipped), packed_job + keys.pack_id(time_ms + 1), backwards=True
         )
         for key, value in islice(earlier, _MAX_SKIP_ROWS_READ):
-            if not key.startswith(job_key):
+            if not key.startswith(packed_job):
                 break
             skip = rows.SkippedRow.unpack(value)
             if skip.last_scheduled_for_ms >= time_ms:
-                job_row = job_table.get(context.writer, job_key)
+                job_row = job_table.get(context.writer, packed_job)
                 return job_row is not None and self._range_covers(
-                    job_key, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip
+                    packed_job, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip
                 )
             if skip.count > 1:
                 break
         return False
 
-    def _range_covers(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
+    def _range_covers(self, packed_job: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
         """Whether the tick belongs to the skipped range that starts at `first_ms`.
 
         A tick that missed its start deadline may have had an execution, which was cancelled. Downstreams receive that
@@ -157,7 +157,9 @@ class ExclusionSearch:
         the cancellation.
         """
         context, time_ms = self._context, self._instance_ms
-        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(job_key, time_ms):
+        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(
+            packed_job, time_ms
+        ):
             return False
         if time_ms in (first_ms, skip.last_scheduled_for_ms):
             return True
@@ -170,8 +172,8 @@ class ExclusionSearch:
         )
         return timetable.may_tick_at(time_ms) if is_unknown else timetable.first_from(first_ms, time_ms) == time_ms
 
-    def _is_backfilled(self, job_key: bytes) -> bool:
-        context, prefix = self._context, keys.extra_out_of_order(job_key, self._instance_ms, b"")
+    def _is_backfilled(self, packed_job: bytes) -> bool:
+        context, prefix = self._context, keys.extra_out_of_order(packed_job, self._instance_ms, b"")
         execution_keys = [key[len(prefix) :] for key, _ in with_prefix(context.writer, context.tables.extras, prefix)]
         return any(
             rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_BACKFILL

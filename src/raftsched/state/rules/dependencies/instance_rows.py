@@ -27,9 +27,9 @@ FINAL_STATES = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
 
 @dataclass(slots=True)
 class DependentJob:
-    """A dependent job's key, its current row, and its Wait row, which has its rule and its upstreams."""
+    """A dependent job's packed id, its current row, and its Wait row, which has its rule and its upstreams."""
 
-    job_key: bytes
+    packed_job: bytes
     job_row: bytes
     wait: Wait
 
@@ -38,57 +38,57 @@ class DependentJob:
         return self.wait.rule == Rule.ANY_FAILED
 
 
-def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
+def load(context: ApplyContext, packed_job: bytes) -> DependentJob | None:
     """Returns the dependent job, or None if it is deleted or cancelled, or has no upstreams."""
-    value = context.writer.get(context.tables.waits, job_key)
-    job_row = job_table.get(context.writer, job_key)
+    value = context.writer.get(context.tables.waits, packed_job)
+    job_row = job_table.get(context.writer, packed_job)
     if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    return DependentJob(job_key, job_row, Wait.unpack(value))
+    return DependentJob(packed_job, job_row, Wait.unpack(value))
 
 
 def counts_of(context: ApplyContext, job: DependentJob, instance: bytes) -> Instance:
     """Returns the instance's row, or an empty Instance if there is none. `instance` is the packed scheduled time."""
-    value = context.writer.get(context.tables.waits, job.job_key + instance)
+    value = context.writer.get(context.tables.waits, job.packed_job + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
 def save(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Writes the instance's row, and updates its entry in the job's ASIDE or LATE list."""
-    context.writer.put(context.tables.waits, job.job_key + keys.pack_id(instance_ms), state.pack())
-    expiry.wake(context, keys.unpack_id(job.job_key), instance_ms)
+    context.writer.put(context.tables.waits, job.packed_job + keys.pack_id(instance_ms), state.pack())
+    expiry.wake(context, keys.unpack_id(job.packed_job), instance_ms)
     if state.place:
         unlist(context, job, instance_ms)
         if state.place == Place.LATE or state.is_unstarted:
-            key = keys.instance_list(job.job_key, state.place) + keys.pack_id(instance_ms)
+            key = keys.instance_list(job.packed_job, state.place) + keys.pack_id(instance_ms)
             context.writer.put(context.tables.waits, key, b"")
 
 
 def unlist(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
     for place in (Place.ASIDE, Place.LATE):
-        key = keys.instance_list(job.job_key, place) + keys.pack_id(instance_ms)
+        key = keys.instance_list(job.packed_job, place) + keys.pack_id(instance_ms)
         context.writer.delete(context.tables.waits, key)
 
 
-def listed_times_ms(context: ApplyContext, job_key: bytes, place: Place, limit: int | None = None) -> list[int]:
+def listed_times_ms(context: ApplyContext, packed_job: bytes, place: Place, limit: int | None = None) -> list[int]:
     """Returns the scheduled times in the job's ASIDE or LATE list, oldest first."""
-    found = with_prefix(context.writer, context.tables.waits, keys.instance_list(job_key, place))
+    found = with_prefix(context.writer, context.tables.waits, keys.instance_list(packed_job, place))
     return [keys.unpack_id(key[-keys.ID_BYTES :]) for key, _ in islice(found, limit)]
 
 
 def kept_times_ms(
-    context: ApplyContext, job_key: bytes, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
+    context: ApplyContext, packed_job: bytes, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
 ) -> list[int]:
     """Returns the scheduled times of the job's stored instances after `after_ms` and up to `until_ms`, oldest first."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
-    following = job_key + keys.pack_id(after_ms + 1)
+    following = packed_job + keys.pack_id(after_ms + 1)
     while (limit is None or len(found) < limit) and cursor.set_range(following):
         key = cursor.key()
-        if not key.startswith(job_key) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
+        if not key.startswith(packed_job) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
             break
         found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
-        following = job_key + keys.pack_id(found[-1] + 1)
+        following = packed_job + keys.pack_id(found[-1] + 1)
     return found
 
 
@@ -97,31 +97,31 @@ def propagate(context: ApplyContext, job: DependentJob, instance_ms: int, ended:
 
     `opens_ms` is the time at which the tick fired, or 0 if the notification must not create an instance downstream.
     """
-    if context.writer.get(context.tables.edges, keys.edges_of(job.job_key)) is not None:
-        job_id = keys.unpack_id(job.job_key)
+    if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
+        job_id = keys.unpack_id(job.packed_job)
         context.graph.add(Work(WorkKind.NOTIFY, job_id, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
 def record_skipped(context: ApplyContext, job: DependentJob, instance_ms: int, reason: int = UPSTREAM) -> bool:
     """Records the instance's occurrence as skipped. Returns False if it was already recorded."""
-    key = job.job_key + keys.pack_id(instance_ms)
+    key = job.packed_job + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     if reason == UPSTREAM and job.is_error_step:
         reason = execution_pb2.SKIP_REASON_NOT_NEEDED
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
-    expiry.on_range_skipped(context, job.job_key, instance_ms)
+    expiry.on_range_skipped(context, job.packed_job, instance_ms)
     if counts_of(context, job, keys.pack_id(instance_ms)).revived:
         # The instance is *revived*: it was recorded as skipped before, until an upstream's replay succeeded. The
         # metrics counted the skip then, so only the event is emitted now.
-        context.feed.skipped(job.job_key, reason)
+        context.feed.skipped(job.packed_job, reason)
     else:
-        skipped.announce(context, job.job_key, reason)
+        skipped.announce(context, job.packed_job, reason)
     return True
 
 
 def remove_skip_record(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
-    key = job.job_key + keys.pack_id(instance_ms)
+    key = job.packed_job + keys.pack_id(instance_ms)
     value = context.writer.get(context.tables.skipped, key)
     if value is not None and rows.SkippedRow.unpack(value).reason == UPSTREAM:
         context.writer.delete(context.tables.skipped, key)

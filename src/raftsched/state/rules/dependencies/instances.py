@@ -9,8 +9,8 @@ For an *error step* (the rule ANY_FAILED), an unmet rule is the healthy outcome.
 tick permanently, so its instances do not accumulate. A one-off is stored as UPSTREAM_FAILED, which gives it the same
 pause, cancel and retention, but users see that state as NOT_NEEDED. An error step has no downstreams.
 
-This is the reference path; `work_queue` calls it for one downstream at a time. Functions return the *steps* that they
-took, a measure of work by which `work_queue` bounds each log entry.
+This is the reference path; `work_queue` calls it for one downstream at a time. Functions return the *units* of work
+that they took, a measure of work by which `work_queue` bounds each log entry.
 """
 
 from collections.abc import Sequence
@@ -39,15 +39,15 @@ from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
-# The approximate cost of starting an instance, in steps. Counting one outcome costs one step.
-_STEPS_TO_START = 5
+# The approximate cost of starting an instance, in units. Counting one outcome costs one unit.
+_UNITS_TO_START = 5
 # From level 3 on, an event that affects many instances of a job is applied to this many at a time.
 INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 
-# The steps taken, and the scheduled time of the last instance handled, or 0 if the downstream has no further instances
-# to handle. The work queue stores that time in Work.seen_ms, and the next call continues after it.
+# The units of work used, and the scheduled time of the last instance handled, or 0 if the downstream has no further
+# instances to handle. The work queue stores that time in Work.seen_ms, and the next call continues after it.
 Progress = tuple[int, int]
 
 
@@ -79,16 +79,16 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
             return 1, 0
     elif work.ended == Ended.NONE:
         return 1, 0
-    steps = 1
+    units = 1
     if known is None and work.instance:
         place = kept_instances.begin(context, job, work.instance, work.opens_ms) if work.opens_ms else None
         if place is None:
             return 1, 0
         counts.place = place
-        steps += 1
+        units += 1
         for gone in id_columns.split_ids(job.wait.gone):
             if gone != keys.pack_id(work.job):
-                steps += _count_as_skipped(context, job, instance, counts, gone)
+                units += _count_as_skipped(context, job, instance, counts, gone)
     if value is not None:
         counts.count(before.ended, -1)
     counts.count(work.ended, 1)
@@ -99,11 +99,11 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
     save(context, job, work.instance, counts)
     if not work.instance and job.wait.recurring:
         evaluated, seen_ms = _evaluate_next(context, job, 0)
-        return steps + evaluated, seen_ms
-    steps += _evaluate_instance(context, job, work.instance)
+        return units + evaluated, seen_ms
+    units += _evaluate_instance(context, job, work.instance)
     if known is None and work.instance and counts.ended + job.wait.once < job.wait.total:
-        steps += _count_excluded(context, job, work.instance)
-    return steps, 0
+        units += _count_excluded(context, job, work.instance)
+    return units, 0
 
 
 def _next_times_ms(
@@ -111,7 +111,7 @@ def _next_times_ms(
 ) -> tuple[list[int], int]:
     """Returns the times of the next instances, and the time after which to resume (0 if these are the last)."""
     limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
-    found = kept_times_ms(context, job.job_key, limit, after_ms, until_ms)
+    found = kept_times_ms(context, job.packed_job, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
 
 
@@ -152,12 +152,12 @@ def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> P
     return 1 + sum(max(1, _count_excluded(context, job, time_ms)) for time_ms in found), seen_ms
 
 
-def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
+def opened(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
     """Counts, in a newly created instance, the upstreams that were excluded from its tick earlier.
 
-    Returns the steps taken.
+    Returns the units of work used.
     """
-    job = load(context, job_key)
+    job = load(context, packed_job)
     return _count_excluded(context, job, instance_ms) if job is not None else 1
 
 
@@ -166,7 +166,7 @@ def _count_excluded(context: ApplyContext, job: DependentJob, instance_ms: int) 
         return 0
     writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
     search = ExclusionSearch(context, instance_ms)
-    outcomes = [job.job_key + instance + upstream for upstream in search.among(job.wait)]
+    outcomes = [job.packed_job + instance + upstream for upstream in search.among(job.wait)]
     if new := [key for key in outcomes if writer.get(table, key) is None]:
         writer.put_same(table, sorted(new), Outcome(Ended.EXCLUDED, 0).pack())
         counts = counts_of(context, job, instance)
@@ -189,7 +189,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
         wait = job.wait = replace(wait, gone=wait.gone + upstream)
         context.writer.put(context.tables.waits, downstream, wait.pack())
     found, seen_ms = _next_times_ms(context, job, work.seen_ms)
-    steps = 1 + len(found)
+    units = 1 + len(found)
     for time_ms in found:
         instance = keys.pack_id(time_ms)
         counts = counts_of(context, job, instance)
@@ -197,15 +197,15 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
             save(context, job, time_ms, counts)
             _evaluate_instance(context, job, time_ms)
         if counts.place == Place.ASIDE:
-            steps += kept_instances.release(context, downstream, time_ms)
+            units += kept_instances.release(context, downstream, time_ms)
     if seen_ms:
-        return steps, seen_ms
+        return units, seen_ms
     _fail_if_no_upstream_recurs(context, job)
     if context.level >= levels.LEVEL_3:
         # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
         # must check all their instances for that exclusion.
         context.graph.add_excluded(downstream, 1, keys.MAX_MS)
-    return steps, 0
+    return units, 0
 
 
 def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob) -> None:
@@ -213,8 +213,8 @@ def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob) -> Non
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
     if is_last and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
-        if context.writer.get(context.tables.edges, keys.edges_of(job.job_key)) is not None:
-            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.job_key)))
+        if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
+            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job)))
 
 
 def _count_as_skipped(
@@ -225,7 +225,7 @@ def _count_as_skipped(
     Returns 1 if counted.
     """
     writer, table = context.writer, context.tables.waits
-    outcome = job.job_key + instance + upstream
+    outcome = job.packed_job + instance + upstream
     if writer.get(table, outcome) is not None or _may_still_report(context, upstream, instance):
         return 0
     writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
@@ -250,34 +250,34 @@ def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -
     return context.level >= levels.LEVEL_3 and context.graph.is_end_pending(upstream, instance)
 
 
-def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
-    """Evaluates the rule for the job's instances after `after_ms`, for about `limit` steps.
+def evaluate(context: ApplyContext, packed_job: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
+    """Evaluates the rule for the job's instances after `after_ms`, for about `limit` units.
 
-    Returns the steps taken, and the `after_ms` for the next call, which is None when all instances are done.
+    Returns the units of work used, and the `after_ms` for the next call, which is None when all instances are done.
     """
-    job = load(context, job_key)
+    job = load(context, packed_job)
     if job is None:
         return 1, None
     if not job.wait.recurring:
         return _evaluate_instance(context, job, 0), None
-    found = kept_times_ms(context, job.job_key, max(1, limit // _STEPS_TO_START), after_ms)
+    found = kept_times_ms(context, job.packed_job, max(1, limit // _UNITS_TO_START), after_ms)
     for time_ms in found:
         _evaluate_instance(context, job, time_ms)
     if found:
-        return _STEPS_TO_START * len(found), found[-1]
+        return _UNITS_TO_START * len(found), found[-1]
     # A job that is paused when its last recurring upstream is cancelled does not become UPSTREAM_FAILED. Resuming the
     # job leads to this function, so the check is repeated here.
     _fail_if_no_upstream_recurs(context, job)
     return 1, None
 
 
-def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> int:
-    """Records that the instance's occurrence has left the overlap queue. Returns the steps taken.
+def left_queue(context: ApplyContext, packed_job: bytes, instance_ms: int, execution: int) -> int:
+    """Records that the instance's occurrence has left the overlap queue. Returns the units of work used.
 
     `execution` is the id of the resulting execution, or 0 if the occurrence was skipped.
     """
-    job = load(context, job_key)
-    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
+    job = load(context, packed_job)
+    value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(instance_ms))
     if job is None or value is None:
         return 1
     state = Instance.unpack(value)
@@ -335,7 +335,7 @@ def _is_suppressed(context: ApplyContext, job: DependentJob, counts: Sequence[In
     A suppressed job is about to be ended together with its upstreams, whose cancellation must not start it; see
     suppression.py.
     """
-    return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, job.job_key)
+    return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, job.packed_job)
 
 
 def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
@@ -345,7 +345,7 @@ def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: In
         scheduled_for_ms = context.now_ms
         job_row = rows.changed_job(job_row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
     cause = execution_pb2.EXECUTION_CAUSE_DEPENDENCY
-    started = overlap.start(context, job.job_key, job_row, scheduled_for_ms, cause)
+    started = overlap.start(context, job.packed_job, job_row, scheduled_for_ms, cause)
     job.job_row = started.job_row
     if started.queued:
         state.state = InstanceState.QUEUED
@@ -368,7 +368,7 @@ def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, stat
     if context.level >= levels.LEVEL_3:
         # The instance is deleted by a CLOSE item, which is queued behind the notification of the skip. Until then, the
         # instance shows excluded_upstreams.py that an outcome for this tick is still on its way to the downstreams.
-        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.job_key), instance_ms))
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.packed_job), instance_ms))
     else:
         kept_instances.close_if_complete(context, job, instance_ms, state)
 
@@ -400,9 +400,9 @@ def _revive(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
 def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None:
     if state == rows.JOB_UPSTREAM_FAILED != job.job_row[rows.JOB_STATE]:
         event = event_pb2.EVENT_TYPE_JOB_NOT_NEEDED if job.is_error_step else event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED
-        context.feed.job(event, job.job_key, job.job_row)
-        expiry.on_upstream_failed(context, job.job_key, job.job_row)
+        context.feed.job(event, job.packed_job, job.job_row)
+        expiry.on_upstream_failed(context, job.packed_job, job.job_row)
     elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.job_key, job.job_row)
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.packed_job, job.job_row)
     job.job_row = rows.changed_job(job.job_row, state=state)
-    job_table.put(context.writer, job.job_key, job.job_row)
+    job_table.put(context.writer, job.packed_job, job.job_row)

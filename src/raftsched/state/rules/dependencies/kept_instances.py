@@ -62,7 +62,7 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
     That concerns every tick up to the newest dropped one. Such a tick is still accepted if the job has no execution for
     it, and it fired upstream (at `opens_ms`) only after the last drop, as happens in a catch-up.
     """
-    kept = _kept(context, job.job_key)
+    kept = _kept(context, job.packed_job)
     if instance_ms <= kept.dropped_until_ms:
         if _has_started(context, job, instance_ms):
             return None
@@ -72,35 +72,35 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
     kept.count += 1
     is_placed = context.level >= levels.LEVEL_3
     if is_placed and (kept.count > KEPT_INSTANCES_MAX or instance_ms <= kept.passed_ms):
-        kept.passed_ms = _placed_until_ms(context, job.job_key, kept)
+        kept.passed_ms = _placed_until_ms(context, job.packed_job, kept)
     if kept.count > KEPT_INSTANCES_MAX:
         _drop_oldest(context, job, kept)
     _save_kept(context, job, kept)
     return Place.LATE if is_placed and instance_ms <= kept.passed_ms else Place.RECENT
 
 
-def _placed_until_ms(context: ApplyContext, job_key: bytes, kept: Kept) -> int:
+def _placed_until_ms(context: ApplyContext, packed_job: bytes, kept: Kept) -> int:
     """Returns the scheduled time after which all instances are RECENT, which is normally `kept.passed_ms`.
 
     Levels 1 and 2 advanced `passed_ms` but left every instance RECENT. If the oldest instance is RECENT, the result is
     therefore 0.
     """
-    oldest = kept_times_ms(context, job_key, 1) if kept.passed_ms else []
-    found = context.writer.get_many(context.tables.waits, [job_key + keys.pack_id(time_ms) for time_ms in oldest])
+    oldest = kept_times_ms(context, packed_job, 1) if kept.passed_ms else []
+    found = context.writer.get_many(context.tables.waits, [packed_job + keys.pack_id(time_ms) for time_ms in oldest])
     return kept.passed_ms if any(Instance.unpack(value).place for _, value in found) else 0
 
 
-def live_times_ms(context: ApplyContext, job_key: bytes) -> list[int]:
+def live_times_ms(context: ApplyContext, packed_job: bytes) -> list[int]:
     """Returns the times of the instances that count towards the bound or are unstarted, oldest first."""
-    after_ms = _placed_until_ms(context, job_key, _kept(context, job_key))
-    old = listed_times_ms(context, job_key, Place.ASIDE) + listed_times_ms(context, job_key, Place.LATE)
-    return sorted(old) + kept_times_ms(context, job_key, after_ms=after_ms)
+    after_ms = _placed_until_ms(context, packed_job, _kept(context, packed_job))
+    old = listed_times_ms(context, packed_job, Place.ASIDE) + listed_times_ms(context, packed_job, Place.LATE)
+    return sorted(old) + kept_times_ms(context, packed_job, after_ms=after_ms)
 
 
 def _drop_oldest(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
     """Drops or sets aside the oldest instances until the bound is met, examining at most _DROP_CANDIDATES."""
-    found = listed_times_ms(context, job.job_key, Place.LATE, _DROP_CANDIDATES)
-    found += kept_times_ms(context, job.job_key, _DROP_CANDIDATES - len(found), kept.passed_ms)
+    found = listed_times_ms(context, job.packed_job, Place.LATE, _DROP_CANDIDATES)
+    found += kept_times_ms(context, job.packed_job, _DROP_CANDIDATES - len(found), kept.passed_ms)
     for time_ms in found:
         if kept.count <= KEPT_INSTANCES_MAX:
             return
@@ -129,20 +129,20 @@ def _drop(context: ApplyContext, job: DependentJob, kept: Kept, instance_ms: int
     _remove(context, job, instance_ms, state)
     kept.dropped_until_ms, kept.dropped_ms = max(kept.dropped_until_ms, instance_ms), context.now_ms
     if state.state != InstanceState.FIRED and context.level >= levels.LEVEL_3:
-        _release_downstreams(context, job.job_key, instance_ms)
+        _release_downstreams(context, job.packed_job, instance_ms)
 
 
-def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Drops an instance that was set aside, unless it may still run. Returns the steps taken.
+def release(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
+    """Drops an instance that was set aside, unless it may still run. Returns the units of work used.
 
     An OPEN instance is not dropped at once. It counts towards the bound again, and is dropped later like any other.
     """
-    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
+    value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(instance_ms))
     state = Instance.unpack(value) if value is not None else Instance()
-    if state.place != Place.ASIDE or (job := load(context, job_key)) is None:
+    if state.place != Place.ASIDE or (job := load(context, packed_job)) is None:
         return 1
     if not _may_still_run(context, job, instance_ms, state):
-        kept = _kept(context, job_key)
+        kept = _kept(context, packed_job)
         if state.state == InstanceState.OPEN:
             state.place, kept.count = Place.LATE, kept.count + 1
             save(context, job, instance_ms, state)
@@ -152,19 +152,19 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     return 1 + job.wait.total
 
 
-def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
+def discarded(context: ApplyContext, packed_job: bytes, instance_ms: int) -> None:
     """Queues a check of the instances, here and downstream, that were set aside for a now discarded dead letter."""
     if context.level < levels.LEVEL_3 or not context.graph.has_edges:
         return
-    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
+    value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(instance_ms))
     if value is not None and Instance.unpack(value).place == Place.ASIDE:
-        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job_key), instance_ms))
-    _release_downstreams(context, job_key, instance_ms)
+        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(packed_job), instance_ms))
+    _release_downstreams(context, packed_job, instance_ms)
 
 
-def _release_downstreams(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
-    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
-        context.graph.add(Work(WorkKind.RELEASE, keys.unpack_id(job_key), instance_ms))
+def _release_downstreams(context: ApplyContext, packed_job: bytes, instance_ms: int) -> None:
+    if context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING:
+        context.graph.add(Work(WorkKind.RELEASE, keys.unpack_id(packed_job), instance_ms))
 
 
 def _skip_dropped(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> None:
@@ -176,26 +176,26 @@ def _skip_dropped(context: ApplyContext, job: DependentJob, instance_ms: int, op
 
 def _has_started(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
     """Whether the job has an execution for this scheduled time."""
-    prefix = keys.extra_out_of_order(job.job_key, instance_ms, b"")
+    prefix = keys.extra_out_of_order(job.packed_job, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
-def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Deletes the instance if it is complete, or was set aside and can no longer run. Returns the steps taken."""
-    job = load(context, job_key)
+def close(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
+    """Deletes the instance if it is complete, or was set aside and can no longer run. Returns the units of work."""
+    job = load(context, packed_job)
     if job is None or not instance_ms:
         return 1
-    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
+    value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(instance_ms))
     if value is None:
         return 1
     state = Instance.unpack(value)
-    steps = close_if_complete(context, job, instance_ms, state)
-    return steps + release(context, job_key, instance_ms) if state.place == Place.ASIDE else steps
+    units = close_if_complete(context, job, instance_ms, state)
+    return units + release(context, packed_job, instance_ms) if state.place == Place.ASIDE else units
 
 
 def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> int:
-    """Deletes the instance if it is complete, and returns the steps taken.
+    """Deletes the instance if it is complete, and returns the units of work used.
 
     An instance is complete when it has fired, all upstreams have an outcome, and its execution, if it has one, has
     finished and can no longer be replayed. An instance stays while a backfill could still run its tick in an upstream;
@@ -211,10 +211,14 @@ def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_permanently(context, execution_row):
         return 1
-    if execution_row is None and state.execution and result_readers.has_open_replay(context, job.job_key, instance_ms):
+    if (
+        execution_row is None
+        and state.execution
+        and result_readers.has_open_replay(context, job.packed_job, instance_ms)
+    ):
         return 1
     if state.place != Place.ASIDE:
-        kept = _kept(context, job.job_key)
+        kept = _kept(context, job.packed_job)
         kept.count -= 1
         _save_kept(context, job, kept)
     return _remove(context, job, instance_ms, state)
@@ -226,7 +230,7 @@ def _has_excluded_upstream(context: ApplyContext, job: DependentJob, instance_ms
     The instance must then stay. If it were deleted, the backfill's outcome would create it again, and the job would run
     the tick twice.
     """
-    prefix = job.job_key + keys.pack_id(instance_ms)
+    prefix = job.packed_job + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(job.wait.upstreams)]
     return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
@@ -246,7 +250,7 @@ def _remove(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
     """Deletes the instance's rows, and returns their number."""
     if state.place:
         unlist(context, job, instance_ms)
-    prefix = job.job_key + keys.pack_id(instance_ms)
+    prefix = job.packed_job + keys.pack_id(instance_ms)
     gone: list[bytes] = []
     cursor = context.writer.cursor(context.tables.waits)
     if cursor.set_range(prefix):
@@ -255,17 +259,17 @@ def _remove(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
                 break
             gone.append(key)
     context.writer.delete_many(context.tables.waits, gone)
-    expiry.wake(context, keys.unpack_id(job.job_key), instance_ms)
+    expiry.wake(context, keys.unpack_id(job.packed_job), instance_ms)
     return len(gone)
 
 
-def _kept(context: ApplyContext, job_key: bytes) -> Kept:
-    value = context.writer.get(context.tables.waits, job_key + keys.LAST_ID)
+def _kept(context: ApplyContext, packed_job: bytes) -> Kept:
+    value = context.writer.get(context.tables.waits, packed_job + keys.LAST_ID)
     return Kept.unpack(value) if value is not None else Kept()
 
 
 def _save_kept(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
-    context.writer.put(context.tables.waits, job.job_key + keys.LAST_ID, kept.pack())
+    context.writer.put(context.tables.waits, job.packed_job + keys.LAST_ID, kept.pack())
 
 
 def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> bool:
@@ -285,7 +289,7 @@ def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, s
     if state.state == InstanceState.QUEUED:
         return True
     if state.state == InstanceState.FIRED:
-        return _has_unfinished(context, job.job_key, instance_ms, state.execution)
+        return _has_unfinished(context, job.packed_job, instance_ms, state.execution)
     if state.state == InstanceState.OPEN and not state.revived:
         return False
     upstreams = id_columns.split_ids(job.wait.upstreams)
@@ -298,7 +302,7 @@ def _may_succeed(context: ApplyContext, job: DependentJob, instance_ms: int, ups
     One-off upstreams are ignored, because a single dead letter would otherwise keep the instances of all future ticks.
     """
     writer, tables, instance = context.writer, context.tables, keys.pack_id(instance_ms)
-    value = writer.get(tables.waits, job.job_key + instance + upstream)
+    value = writer.get(tables.waits, job.packed_job + instance + upstream)
     outcome = Outcome.unpack(value) if value is not None else Outcome(Ended.NONE, 0)
     if outcome.ended == Ended.SUCCEEDED or is_cancelled(context, upstream):
         return False
@@ -312,13 +316,13 @@ def _may_succeed(context: ApplyContext, job: DependentJob, instance_ms: int, ups
     )
 
 
-def _has_unfinished(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> bool:
+def _has_unfinished(context: ApplyContext, packed_job: bytes, instance_ms: int, execution: int) -> bool:
     """Whether the job has an execution for this tick that is unfinished or can be replayed.
 
     Checks the job's replays for the tick, and `execution`. The latter is ignored if it belongs to another job: an
     outcome may have been inherited from the job that this one has replaced.
     """
     execution_row = context.executions.get(keys.pack_id(execution))
-    if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not replays.is_finished(execution_row):
+    if execution_row and execution_row[rows.EXECUTION_JOB] == packed_job and not replays.is_finished(execution_row):
         return True
-    return result_readers.has_open_replay(context, job_key, instance_ms)
+    return result_readers.has_open_replay(context, packed_job, instance_ms)

@@ -117,16 +117,16 @@ def write(context: ApplyContext, plan: Plan, job_ids: Sequence[int]) -> None:
     waits: list[tuple[bytes, bytes]] = []
     met = []
     positions = {position for of_job in plan.inside.values() for position in of_job}
-    job_keys = id_columns.split_ids(id_columns.pack_ids(job_ids))
+    packed_jobs = id_columns.split_ids(id_columns.pack_ids(job_ids))
     outside = {key for of_job in plan.outside.values() for key in of_job}
-    recurring = outside & plan.upstreams.recurring | {job_keys[position] for position in positions & plan.recurring}
-    once = (outside | {job_keys[position] for position in positions}) - recurring
+    recurring = outside & plan.upstreams.recurring | {packed_jobs[position] for position in positions & plan.recurring}
+    once = (outside | {packed_jobs[position] for position in positions}) - recurring
     for number, rule in plan.rules.items():
-        job_key = job_keys[number]
-        upstreams = plan.outside[number] + [job_keys[position] for position in plan.inside[number]]
-        edges += [upstream + job_key for upstream in upstreams]
+        packed_job = packed_jobs[number]
+        upstreams = plan.outside[number] + [packed_jobs[position] for position in plan.inside[number]]
+        edges += [upstream + packed_job for upstream in upstreams]
         of_once = len(once.intersection(upstreams)) if recurring else len(upstreams)
-        waits.append((job_key, Wait(rule, number in plan.recurring, of_once, b"".join(upstreams)).pack()))
+        waits.append((packed_job, Wait(rule, number in plan.recurring, of_once, b"".join(upstreams)).pack()))
         counted: Sequence[tuple[bytes, Outcome]] = ()
         if plan.upstreams.outcomes:
             counted = [(key, plan.upstreams.outcomes[key]) for key in upstreams if key in plan.upstreams.outcomes]
@@ -134,8 +134,8 @@ def write(context: ApplyContext, plan: Plan, job_ids: Sequence[int]) -> None:
             counts = Instance()
             for upstream, outcome in counted:
                 counts.count(outcome.ended, 1)
-                waits.append((job_key + keys.NO_INSTANCE + upstream, outcome.pack()))
-            waits.append((job_key + keys.NO_INSTANCE, counts.pack()))
+                waits.append((packed_job + keys.NO_INSTANCE + upstream, outcome.pack()))
+            waits.append((packed_job + keys.NO_INSTANCE, counts.pack()))
             met.append(Work(WorkKind.EVALUATE, job_ids[number]))
     waits.sort()
     writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
@@ -189,72 +189,72 @@ def _edges(
 def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mapping[int, int]) -> _Upstreams:
     """Looks up the jobs that exist already. Raises JobNotFound, or InvalidField for a child job."""
     writer, tables = context.writer, context.tables
-    wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
+    wanted = list(dict.fromkeys(packed_job for of_job in outside.values() for packed_job in of_job))
     found = dict(job_table.get_many(writer, wanted))
     upstreams = _Upstreams()
     has_child = any(families.ranges_among(writer, sorted(map(keys.unpack_id, found))))
     for number, of_job in outside.items():
-        for place, job_key in enumerate(of_job):
-            if has_child and families.range_of(writer, keys.unpack_id(job_key)):
+        for place, packed_job in enumerate(of_job):
+            if has_child and families.range_of(writer, keys.unpack_id(packed_job)):
                 raise InvalidField(
                     "is a child job; depend on its parent instead",
                     field=f"jobs[{number}].dependencies.job_ids[{place}]",
                 )
-            if job_key in found:
+            if packed_job in found:
                 continue
-            if (job := keys.unpack_id(job_key)) in removed and job <= context.state.jobs:
-                upstreams.outcomes[job_key] = Outcome(OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
+            if (job := keys.unpack_id(packed_job)) in removed and job <= context.state.jobs:
+                upstreams.outcomes[packed_job] = Outcome(OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
             else:
                 raise JobNotFound(
-                    field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
+                    field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(packed_job))
                 )
     _refuse_error_steps(context, outside, wanted)
-    edge_kinds = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
+    edge_kinds = dict(writer.get_many(tables.edges, [keys.edges_of(packed_job) for packed_job in wanted]))
     fired: dict[bytes, bytes] = {}
-    for job_key, job_row in found.items():
-        edge_kind = edge_kinds.get(keys.edges_of(job_key)) or edge_kind_of(context, job_key, job_row)
+    for packed_job, job_row in found.items():
+        edge_kind = edge_kinds.get(keys.edges_of(packed_job)) or edge_kind_of(context, packed_job, job_row)
         if edge_kind == EDGES_RECURRING:
-            upstreams.recurring.add(job_key)
+            upstreams.recurring.add(packed_job)
             if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
-                upstreams.gone.append(job_key)
+                upstreams.gone.append(packed_job)
         elif job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
-            upstreams.outcomes[job_key] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
-        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED or _is_paused_unmet(context, job_key, job_row):
-            upstreams.outcomes[job_key] = Outcome(Ended.FAILED, 0)
+            upstreams.outcomes[packed_job] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
+        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED or _is_paused_unmet(context, packed_job, job_row):
+            upstreams.outcomes[packed_job] = Outcome(Ended.FAILED, 0)
         elif job_row[rows.JOB_STATE] == rows.JOB_FIRED:
-            fired[job_key] = job_row[rows.JOB_LAST_EXECUTION]
+            fired[packed_job] = job_row[rows.JOB_LAST_EXECUTION]
     executions = dict(context.executions.get_many(fired.values()))
-    for job_key, execution_key in fired.items():
+    for packed_job, execution_key in fired.items():
         ended = OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
         if ended is not None:
-            upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
+            upstreams.outcomes[packed_job] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams
 
 
 def _refuse_error_steps(context: ApplyContext, outside: dict[int, list[bytes]], upstreams: list[bytes]) -> None:
     rules = {key: Wait.unpack(wait).rule for key, wait in context.writer.get_many(context.tables.waits, upstreams)}
     for number, of_job in outside.items() if Rule.ANY_FAILED in rules.values() else ():
-        for place, job_key in enumerate(of_job):
-            check_upstream_rule(rules.get(job_key, 0), f"jobs[{number}].dependencies.job_ids[{place}]")
+        for place, packed_job in enumerate(of_job):
+            check_upstream_rule(rules.get(packed_job, 0), f"jobs[{number}].dependencies.job_ids[{place}]")
 
 
-def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _is_paused_unmet(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether a one-off was paused while it was UPSTREAM_FAILED.
 
     Resuming it does not propagate that failure again, so a new downstream must count the failure now.
     """
     if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.LEVEL_3:
         return False
-    value = context.writer.get(context.tables.waits, job_key + keys.NO_INSTANCE)
+    value = context.writer.get(context.tables.waits, packed_job + keys.NO_INSTANCE)
     return value is not None and Instance.unpack(value).state == InstanceState.UNMET
 
 
-def edge_kind_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def edge_kind_of(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     """Returns EDGES_RECURRING if the job has a schedule or a recurring upstream, and EDGES_ONCE otherwise."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING
     if context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
-        value = context.writer.get(context.tables.waits, job_key)
+        value = context.writer.get(context.tables.waits, packed_job)
         if value is not None and Wait.unpack(value).recurring:
             return EDGES_RECURRING
     return EDGES_ONCE

@@ -42,44 +42,46 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     """
     upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)
-    eligible = _eligible_downstreams(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
+    eligible = _eligible_downstreams(
+        context, sorted({packed_job for downstreams in edges for packed_job in downstreams})
+    )
     is_stored = context.writer.cursor(context.tables.waits).set_key
     left: list[Work] = []
     successes: dict[bytes, int] = {}
     written: dict[bytes, bytes] = {}
     for work, upstream, downstreams in zip(batch, upstreams, edges, strict=False):
         outcome, is_handled = pack_outcome(_SUCCEEDED, work.execution), bool(downstreams)
-        for job_key in downstreams:
-            key = job_key + keys.NO_INSTANCE + upstream
-            _, needed, counted = eligible.get(job_key, (b"", 0, 0))
+        for packed_job in downstreams:
+            key = packed_job + keys.NO_INSTANCE + upstream
+            _, needed, counted = eligible.get(packed_job, (b"", 0, 0))
             if not needed or key in written or (counted and is_stored(key)):
                 is_handled = False
             else:
-                written[key], successes[job_key] = outcome, successes.get(job_key, counted) + 1
+                written[key], successes[packed_job] = outcome, successes.get(packed_job, counted) + 1
         if not is_handled:
             left.append(work)
     put_waits(context, written | _start_met(context, successes, eligible))
     return [*left, *batch[len(edges) :]], sum(map(len, edges))
 
 
-def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
+def _eligible_downstreams(context: ApplyContext, packed_jobs: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:
     """Returns the downstreams that the fast path can handle: BLOCKED jobs that have counted only successes so far.
 
-    Maps each job key to (job row, successes needed, successes counted).
+    Maps each packed job id to (job row, successes needed, successes counted).
     """
     cursor, eligible = context.writer.cursor(context.tables.waits), {}
     is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
-    for job_key, job_row in zip(job_keys, job_table.get_each(context.writer, job_keys), strict=True):
+    for packed_job, job_row in zip(packed_jobs, job_table.get_each(context.writer, packed_jobs), strict=True):
         if not (job_row and job_row.startswith(_BLOCKED_AND_NEVER_RUN) and is_free(job_row[rows.JOB_PROFILE])):
             continue
-        if job_key in context.tracked or job_key in context.successors or not (wait := cursor.get(job_key)):
+        if packed_job in context.tracked or packed_job in context.successors or not (wait := cursor.get(packed_job)):
             continue
         counted = 0
-        if cursor.next() and cursor.key() == job_key + keys.NO_INSTANCE:
+        if cursor.next() and cursor.key() == packed_job + keys.NO_INSTANCE:
             counts = Instance.unpack(cursor.value())
             if counts != Instance(succeeded=(counted := counts.succeeded)):
                 continue
-        eligible[job_key] = job_row, needed_successes(wait[WAIT_HEAD], len(wait), False), counted
+        eligible[packed_job] = job_row, needed_successes(wait[WAIT_HEAD], len(wait), False), counted
     return eligible
 
 
@@ -88,12 +90,14 @@ def _start_met(
 ) -> dict[bytes, bytes]:
     """Starts the jobs that have enough successes. Returns the instance rows to write for all jobs in `successes`."""
     met, instances = [], {}
-    for job_key, count in successes.items():
-        job_row, needed, _ = eligible[job_key]
+    for packed_job, count in successes.items():
+        job_row, needed, _ = eligible[packed_job]
         if count >= needed:
-            met.append((job_key, job_row, 0))
+            met.append((packed_job, job_row, 0))
         else:
-            instances[job_key + keys.NO_INSTANCE] = pack_instance(_OPEN, count, 0, 0, False, 0, 0)
-    for job_key, execution in spawn_downstreams(context, met):
-        instances[job_key + keys.NO_INSTANCE] = pack_instance(_FIRED, successes[job_key], 0, 0, False, execution, 0)
+            instances[packed_job + keys.NO_INSTANCE] = pack_instance(_OPEN, count, 0, 0, False, 0, 0)
+    for packed_job, execution in spawn_downstreams(context, met):
+        instances[packed_job + keys.NO_INSTANCE] = pack_instance(
+            _FIRED, successes[packed_job], 0, 0, False, execution, 0
+        )
     return instances

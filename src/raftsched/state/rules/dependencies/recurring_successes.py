@@ -74,28 +74,28 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
             left.append(work)
             continue
         upstream, outcome = keys.pack_id(work.job), pack_outcome(_SUCCEEDED, work.execution)
-        for job_key in downstreams:
-            one = targets[job_key]
+        for packed_job in downstreams:
+            one = targets[packed_job]
             if one.counts is None:
                 one.counts = Instance(opened_ms=work.opens_ms)
-                kept[job_key].count += 1
-                written[job_key + keys.LAST_ID] = kept[job_key].pack()
+                kept[packed_job].count += 1
+                written[packed_job + keys.LAST_ID] = kept[packed_job].pack()
             one.counts.succeeded += 1
-            changed[job_key] = one.counts
+            changed[packed_job] = one.counts
             written[one.key + upstream] = outcome
     met = [
-        (job_key, one.job_row, one.instance_ms)
-        for job_key, counts in changed.items()
-        if counts.succeeded >= (one := targets[job_key]).needed
+        (packed_job, one.job_row, one.instance_ms)
+        for packed_job, counts in changed.items()
+        if counts.succeeded >= (one := targets[packed_job]).needed
     ]
-    for job_key, execution in spawn_downstreams(context, met):
-        changed[job_key].state, changed[job_key].execution = _FIRED, execution
-    written.update({targets[job_key].key: counts.pack() for job_key, counts in changed.items()})
+    for packed_job, execution in spawn_downstreams(context, met):
+        changed[packed_job].state, changed[packed_job].execution = _FIRED, execution
+    written.update({targets[packed_job].key: counts.pack() for packed_job, counts in changed.items()})
     put_waits(context, written)
     edges = sum([len(downstreams) for _, downstreams in successes])
-    for job_key in kept if context.level >= levels.LEVEL_3 else ():
-        if job_key in changed and changed[job_key].succeeded < targets[job_key].upstreams:
-            edges += instances.opened(context, job_key, targets[job_key].instance_ms)
+    for packed_job in kept if context.level >= levels.LEVEL_3 else ():
+        if packed_job in changed and changed[packed_job].succeeded < targets[packed_job].upstreams:
+            edges += instances.opened(context, packed_job, targets[packed_job].instance_ms)
     return left + list(batch[len(successes) :]), edges
 
 
@@ -128,7 +128,7 @@ def starts_freely(profile: Profile) -> bool:
 def _eligible_instances(
     context: ApplyContext, successes: Sequence[_Success]
 ) -> tuple[dict[bytes, _Target], dict[bytes, Kept]]:
-    """Returns the instances that the fast path can handle, by job key.
+    """Returns the instances that the fast path can handle, by packed job id.
 
     Also returns the Kept row (the job's count of stored instances) of each job whose instance does not exist yet.
     """
@@ -140,30 +140,30 @@ def _eligible_instances(
         if work.job in seen or not work.opens_ms or work.job in retiring:
             unusual.update(downstreams)
         seen.add(work.job)
-        for job_key in downstreams:
-            if instances_ms.setdefault(job_key, work.instance) != work.instance:
-                unusual.add(job_key)
-    job_rows = _free_to_start(context, [job_key for job_key in instances_ms if job_key not in unusual])
+        for packed_job in downstreams:
+            if instances_ms.setdefault(packed_job, work.instance) != work.instance:
+                unusual.add(packed_job)
+    job_rows = _free_to_start(context, [packed_job for packed_job in instances_ms if packed_job not in unusual])
     targets = {
-        job_key: _Target(
-            job_key + keys.pack_id(instances_ms[job_key]),
-            instances_ms[job_key],
-            job_rows[job_key],
+        packed_job: _Target(
+            packed_job + keys.pack_id(instances_ms[packed_job]),
+            instances_ms[packed_job],
+            job_rows[packed_job],
             needed,
             (len(wait) - WAIT_HEAD.stop) // keys.ID_BYTES,
         )
-        for job_key, wait in context.writer.get_many(context.tables.waits, job_rows)
+        for packed_job, wait in context.writer.get_many(context.tables.waits, job_rows)
         if (needed := needed_successes(wait[WAIT_HEAD], len(wait), True))
     }
     _load_counts(context, targets, successes)
-    kept = _kept(context, [job_key for job_key, one in targets.items() if one.counts is None])
-    for job_key, bound in kept.items():
-        if bound.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= bound.dropped_until_ms:
-            del targets[job_key]
-        elif instances_ms[job_key] <= bound.passed_ms and context.level >= levels.LEVEL_3:
+    kept = _kept(context, [packed_job for packed_job, one in targets.items() if one.counts is None])
+    for packed_job, bound in kept.items():
+        if bound.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[packed_job] <= bound.dropped_until_ms:
+            del targets[packed_job]
+        elif instances_ms[packed_job] <= bound.passed_ms and context.level >= levels.LEVEL_3:
             # The tick is older than the point up to which old instances have been dropped. Such an instance needs an
             # entry in a list (Place.LATE, see kept_instances.py), which only instances.py writes.
-            del targets[job_key]
+            del targets[packed_job]
     return targets, kept
 
 
@@ -179,9 +179,9 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
     return {flag_keys[key] for key, _ in context.writer.get_many(context.tables.extras, flag_keys)}
 
 
-def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
+def _free_to_start(context: ApplyContext, packed_jobs: Sequence[bytes]) -> dict[bytes, bytes]:
     """Returns the rows of those jobs that are BLOCKED, have no unfinished execution, and pass `starts_freely`."""
-    found = job_table.get_many(context.writer, job_keys)
+    found = job_table.get_many(context.writer, packed_jobs)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
     plain = {key for key, profile in profiles.items() if starts_freely(profile)}
     newest = {job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found} - {keys.NO_EXECUTION}
@@ -191,13 +191,13 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
         if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
     }
     return {
-        job_key: job_row
-        for job_key, job_row in found
+        packed_job: job_row
+        for packed_job, job_row in found
         if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
         and job_row[rows.JOB_PROFILE] in plain
-        and job_key not in busy
-        and job_key not in context.tracked
-        and job_key not in context.successors
+        and packed_job not in busy
+        and packed_job not in context.tracked
+        and packed_job not in context.successors
     }
 
 
@@ -227,17 +227,17 @@ def _load_counts(context: ApplyContext, targets: dict[bytes, _Target], successes
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}
     for key, value in writer.get_many(table, [one.key for one in targets.values()]):
-        job_key, counts = key[: keys.ID_BYTES], Instance.unpack(value)
+        packed_job, counts = key[: keys.ID_BYTES], Instance.unpack(value)
         if counts.state != _OPEN or counts.failed or counts.skipped or counts.place:
-            del targets[job_key]
+            del targets[packed_job]
         else:
-            targets[job_key].counts, begun[job_key] = counts, key
+            targets[packed_job].counts, begun[packed_job] = counts, key
     if begun:
         outcomes = [
-            begun[job_key] + keys.pack_id(work.job)
+            begun[packed_job] + keys.pack_id(work.job)
             for work, downstreams in successes
-            for job_key in downstreams
-            if job_key in begun
+            for packed_job in downstreams
+            if packed_job in begun
         ]
         for key, _ in writer.get_many(table, outcomes):
             targets.pop(key[: keys.ID_BYTES], None)
@@ -249,34 +249,36 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     Returns the work items that remain for kept_instances.py, and the number of rows deleted.
     """
     writer, table = context.writer, context.tables.waits
-    job_keys = [keys.pack_id(work.job) for work in batch]
-    instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, batch, strict=True)]
-    found = dict(writer.get_many(table, job_keys + instance_keys))
-    states = {job_key: job_row[rows.JOB_STATE] for job_key, job_row in job_table.get_many(writer, job_keys)}
+    packed_jobs = [keys.pack_id(work.job) for work in batch]
+    instance_keys = [
+        packed_job + keys.pack_id(work.instance) for packed_job, work in zip(packed_jobs, batch, strict=True)
+    ]
+    found = dict(writer.get_many(table, packed_jobs + instance_keys))
+    states = {packed_job: job_row[rows.JOB_STATE] for packed_job, job_row in job_table.get_many(writer, packed_jobs)}
     left: list[Work] = []
     gone: list[bytes] = []
     closed: list[bytes] = []
-    for work, job_key, key in zip(batch, job_keys, instance_keys, strict=True):
-        if work.instance and key in found and states.get(job_key) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
-            wait, counts = Wait.unpack(found[job_key]), Instance.unpack(found[key])
+    for work, packed_job, key in zip(batch, packed_jobs, instance_keys, strict=True):
+        if work.instance and key in found and states.get(packed_job) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
+            wait, counts = Wait.unpack(found[packed_job]), Instance.unpack(found[key])
             is_unusual = wait.once or counts.place or (counts.skipped and context.level >= levels.LEVEL_3)
             if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
-                closed.append(job_key)
+                closed.append(packed_job)
                 continue
         left.append(work)
     writer.delete_many(table, gone)
     kept = _kept(context, closed)
-    for job_key in closed:
-        kept[job_key].count -= 1
-    put_waits(context, {job_key + keys.LAST_ID: bound.pack() for job_key, bound in kept.items()})
+    for packed_job in closed:
+        kept[packed_job].count -= 1
+    put_waits(context, {packed_job + keys.LAST_ID: bound.pack() for packed_job, bound in kept.items()})
     return left, len(gone)
 
 
-def _kept(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, Kept]:
-    found = context.writer.get_many(context.tables.waits, [job_key + keys.LAST_ID for job_key in job_keys])
+def _kept(context: ApplyContext, packed_jobs: Sequence[bytes]) -> dict[bytes, Kept]:
+    found = context.writer.get_many(context.tables.waits, [packed_job + keys.LAST_ID for packed_job in packed_jobs])
     known = {key[: keys.ID_BYTES]: Kept.unpack(value) for key, value in found}
-    return {job_key: known.get(job_key) or Kept() for job_key in job_keys}
+    return {packed_job: known.get(packed_job) or Kept() for packed_job in packed_jobs}
 
 
 def put_waits(context: ApplyContext, values: dict[bytes, bytes]) -> None:

@@ -23,17 +23,17 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store.jobs import retirement_flags
 
 
-def is_suppressed(context: ApplyContext, job_key: bytes) -> bool:
+def is_suppressed(context: ApplyContext, packed_job: bytes) -> bool:
     if context.level < levels.LEVEL_3:
         return False
     return retirement_flags.flag_of(
-        context.writer, job_key
-    ) == retirement_flags.SUPPRESSED or is_suppressed_by_bulk_action(context, job_key)
+        context.writer, packed_job
+    ) == retirement_flags.SUPPRESSED or is_suppressed_by_bulk_action(context, packed_job)
 
 
-def is_suppressed_by_bulk_action(context: ApplyContext, job_key: bytes) -> bool:
+def is_suppressed_by_bulk_action(context: ApplyContext, packed_job: bytes) -> bool:
     running = bulk_actions.running(context.writer.view())
-    workflow = workflows.workflow_of(context, job_key) if running else 0
+    workflow = workflows.workflow_of(context, packed_job) if running else 0
     return bool(workflow) and any(
         bulk_actions.get_action(context.writer, number).suppressed_workflow == workflow for number in running
     )

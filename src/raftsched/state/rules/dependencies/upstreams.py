@@ -44,7 +44,7 @@ def any_depends(context: ApplyContext, found: ExecutionBatch) -> bool:
 
 def count_each(context: ApplyContext, found: ExecutionBatch) -> list[int]:
     """Returns a close upper bound on the number of upstreams of each execution."""
-    waits = context.writer.get_each(context.tables.waits, found.job_keys())
+    waits = context.writer.get_each(context.tables.waits, found.packed_jobs())
     return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
 
 
@@ -57,12 +57,12 @@ def of_executions(context: ApplyContext, taken: ExecutionBatch) -> list[tuple[in
     )
     listed: list[tuple[int, Sequence[Upstream]]] = []
     ids, times_ms = taken.ids.tolist(), taken["scheduled_for_ms"].tolist()
-    for at, job_key in enumerate(taken.job_keys()):
-        if (wait := wait_row(job_key)) is None:
+    for at, packed_job in enumerate(taken.packed_jobs()):
+        if (wait := wait_row(packed_job)) is None:
             continue
-        common = job_key + keys.NO_INSTANCE
-        own = job_key + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
-        workflow = int.from_bytes(extra(job_key + _WORKFLOW) or b"")
+        common = packed_job + keys.NO_INSTANCE
+        own = packed_job + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
+        workflow = int.from_bytes(extra(packed_job + _WORKFLOW) or b"")
         found = []
         for upstream in upstreams_of(wait):
             outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED

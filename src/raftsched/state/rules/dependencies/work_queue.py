@@ -1,4 +1,4 @@
-"""Propagates job outcomes through dependency graphs, in bounded steps from a stored FIFO, the dependency work queue.
+"""Propagates job outcomes through dependency graphs, in bounded slices from a stored FIFO, the dependency work queue.
 
 One outcome can affect any number of downstreams, so the command that finishes an execution only appends a Work item to
 the queue. At the end of each log entry, `advance` processes a bounded part of the queue in FIFO order. While items
@@ -45,12 +45,12 @@ from raftsched.store.jobs.dependency_rows import (
 )
 from raftsched.v1 import execution_pb2
 
-# The most steps (downstreams notified, or rows deleted) in one entry. More would delay the commands behind it.
-MAX_STEPS = 1_000
+# The most units of work (downstreams notified, or rows deleted) in one entry. More would delay the commands behind it.
+MAX_UNITS = 1_000
 # BATCH is the most successes in one row of the work queue. The fast paths handle such a row at once, and at less cost
-# per downstream: _EDGES_PER_STEP downstreams count as one step.
+# per downstream: _EDGES_PER_UNIT downstreams count as one unit.
 BATCH = 250
-_EDGES_PER_STEP = 2
+_EDGES_PER_UNIT = 2
 
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
@@ -62,30 +62,32 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     """
     if not context.graph.has_edges:
         return
-    job_keys = ended.batch.job_keys()
-    found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
-    edge_kinds = {job_key: kind for job_key, kind in zip(job_keys, found, strict=True) if kind}
+    packed_jobs = ended.batch.packed_jobs()
+    found = context.writer.get_each(context.tables.edges, [packed_job + keys.NO_JOB for packed_job in packed_jobs])
+    edge_kinds = {packed_job: kind for packed_job, kind in zip(packed_jobs, found, strict=True) if kind}
     if context.level >= levels.LEVEL_3 and is_any_retiring(context.writer):
-        edge_kinds |= dict.fromkeys(_replaced_recurring(context, job_keys), EDGES_RECURRING)
+        edge_kinds |= dict.fromkeys(_replaced_recurring(context, packed_jobs), EDGES_RECURRING)
     in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if edge_kinds:
         _add(context, _notifications(context, ended, edge_kinds, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
-        may_recur = [job_key for job_key in job_keys if edge_kinds.get(job_key) != EDGES_ONCE]
+        may_recur = [packed_job for packed_job in packed_jobs if edge_kinds.get(packed_job) != EDGES_ONCE]
         _add(context, _close_items(context, ended, may_recur), in_batches=in_batches)
 
 
-def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
+def _replaced_recurring(context: ApplyContext, packed_jobs: Sequence[bytes]) -> list[bytes]:
     """Returns those of the jobs that are recurring and have been replaced by another job, their successor.
 
     Their outcomes count for the successor's downstreams, so they need a notification even without any downstream.
     """
-    places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
+    places = {keys.extra(packed_job, keys.EXTRA_RETIREMENT): packed_job for packed_job in packed_jobs}
     flagged = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
-    replaced = [job_key for job_key in flagged if retirement_flags.successor_of(context.writer, job_key)]
+    replaced = [packed_job for packed_job in flagged if retirement_flags.successor_of(context.writer, packed_job)]
     found = job_table.get_many(context.writer, replaced)
     return [
-        job_key for job_key, job_row in found if new_edges.edge_kind_of(context, job_key, job_row) == EDGES_RECURRING
+        packed_job
+        for packed_job, job_row in found
+        if new_edges.edge_kind_of(context, packed_job, job_row) == EDGES_RECURRING
     ]
 
 
@@ -112,13 +114,13 @@ def _notifications(
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
     batch = ended.batch
     fields = batch.ids, batch.causes & rows.CAUSE_BITS, batch["scheduled_for_ms"], batch["fired_ms"]
-    for job_key, execution, cause, tick_ms, fired_ms in zip(
-        batch.job_keys(), *(one.tolist() for one in fields), strict=True
+    for packed_job, execution, cause, tick_ms, fired_ms in zip(
+        batch.packed_jobs(), *(one.tolist() for one in fields), strict=True
     ):
-        if job_key in edge_kinds:
-            instance_ms = tick_ms if edge_kinds[job_key] == EDGES_RECURRING else 0
+        if packed_job in edge_kinds:
+            instance_ms = tick_ms if edge_kinds[packed_job] == EDGES_RECURRING else 0
             opens_ms = 0 if cause == _REPLAY else fired_ms
-            items.append(Work(kind, int.from_bytes(job_key), instance_ms, execution, outcome, opens_ms))
+            items.append(Work(kind, int.from_bytes(packed_job), instance_ms, execution, outcome, opens_ms))
     # `opens_ms` is the time at which the tick first fired, in an upstream that has its own schedule. A dependent job's
     # execution may have fired much later, so its item takes that time from the job's instance.
     own = [(id_columns.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
@@ -144,13 +146,13 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
     return is_root and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
-def _close_items(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
-    """Builds a CLOSE item for each execution's instance, if its job is in `job_keys` and has a recurring upstream."""
+def _close_items(context: ApplyContext, ended: EndedExecutions, packed_jobs: Sequence[bytes]) -> list[Work]:
+    """Builds a CLOSE item for each execution's instance, if its job is listed and has a recurring upstream."""
     if not any(traits.depends for traits in ended.traits):
         return []
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
-    waits = context.writer.get_many(context.tables.waits, job_keys)
-    recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
+    waits = context.writer.get_many(context.tables.waits, packed_jobs)
+    recurring = {packed_job for packed_job, wait in waits if wait[WAIT_RECURRING]}
     return [
         Work(
             WorkKind.CLOSE,
@@ -163,41 +165,41 @@ def _close_items(context: ApplyContext, ended: EndedExecutions, job_keys: Sequen
     ]
 
 
-def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) -> None:
+def cancelled(context: ApplyContext, packed_job: bytes, newest_execution: bytes) -> None:
     """Queues the notification that the job was cancelled.
 
     Downstreams that still wait for the job count it as skipped.
     """
     if not context.graph.has_edges:
         return
-    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_ONCE:
+    if context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_ONCE:
         execution = keys.unpack_id(newest_execution)
-        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(job_key), 0, execution, Ended.SKIPPED))
+        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(packed_job), 0, execution, Ended.SKIPPED))
     else:
-        _will_not_run_again(context, job_key)
+        _will_not_run_again(context, packed_job)
 
 
-def removed(context: ApplyContext, job_key: bytes) -> None:
+def removed(context: ApplyContext, packed_job: bytes) -> None:
     """Queues the removal of a deleted job's edges and instances."""
     if not context.graph.has_edges:
         return
     # A job can be deleted without having been cancelled, if it is COMPLETED. Its downstreams then still expect ticks
     # from it.
-    _will_not_run_again(context, job_key)
-    context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
+    _will_not_run_again(context, packed_job)
+    context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(packed_job)))
 
 
-def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
-    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
-        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
+def _will_not_run_again(context: ApplyContext, packed_job: bytes) -> None:
+    if context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING:
+        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(packed_job)))
 
 
 def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext, bytes, Work, int], int]]) -> None:
-    """Processes about MAX_STEPS steps of the work queue, oldest item first. Call at the end of each log entry.
+    """Processes about MAX_UNITS units of the work queue, oldest item first. Call at the end of each log entry.
 
     `commands` has the handlers for the kinds of work that `state/commands/` implements, by WorkKind.
     """
-    left = MAX_STEPS
+    left = MAX_UNITS
     while left > 0 and not context.graph.is_empty:
         key, batch = context.graph.first()
         work = batch[0]
@@ -206,7 +208,7 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
             notify = recurring_successes.notify if work.instance else one_off_successes.notify
             rest, edges = (notify if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
-            left -= edges // _EDGES_PER_STEP
+            left -= edges // _EDGES_PER_UNIT
         elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):
             left -= _notify_downstreams(context, key, work, left)
         elif work.kind == WorkKind.EVALUATE:
@@ -228,30 +230,30 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
 
 
 def _evaluate(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    steps, seen_ms = instances.evaluate(context, keys.pack_id(work.job), work.resume_after, limit)
+    units, seen_ms = instances.evaluate(context, keys.pack_id(work.job), work.resume_after, limit)
     if seen_ms is None:
         context.graph.done(key)
     else:
         context.graph.replace(key, dataclasses.replace(work, resume_after=seen_ms))
-    return steps
+    return units
 
 
 def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Applies the work item to the job's next downstreams, for about `limit` steps, and returns the steps taken.
+    """Applies the work item to the job's next downstreams, for about `limit` units, and returns the units of work used.
 
     If downstreams remain, the item stays at the head of the queue with its position saved.
     """
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.resume_after, limit + 1)
-    steps = 0
+    units = 0
     if work.kind == WorkKind.EXCLUDED and not (work.resume_after or work.seen_ms):
         context.graph.begin_excluded(work)
     notified = 0
     while notified < len(downstreams):
-        if steps >= limit:
+        if units >= limit:
             last = keys.unpack_id(downstreams[notified - 1]) if notified else work.resume_after
             context.graph.replace(key, dataclasses.replace(work, resume_after=last))
-            return steps
+            return units
         downstream = downstreams[notified]
         if work.kind == WorkKind.NOTIFY:
             taken, work.seen_ms = instances.notify(context, downstream, work)
@@ -261,13 +263,13 @@ def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: in
             taken, work.seen_ms = instances.upstream_excluded(context, downstream, work)
         else:
             taken = kept_instances.release(context, downstream, work.instance)
-        steps += taken
+        units += taken
         if not work.seen_ms:
             notified += 1
     context.graph.done(key)
     if work.kind == WorkKind.NOTIFY and work.instance:
         _forward_to_successor(context, work)
-    return steps
+    return units
 
 
 def _forward_to_successor(context: ApplyContext, work: Work) -> None:
@@ -296,29 +298,29 @@ def _edges_after(context: ApplyContext, upstream: bytes, after_job: int, limit: 
 
 
 def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Deletes about `limit` dependency rows of a deleted job, and returns the steps taken.
+    """Deletes about `limit` dependency rows of a deleted job, and returns the units of work used.
 
     The call that finds no more rows removes the item from the work queue.
     """
-    job_key = keys.pack_id(work.job)
+    packed_job = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
-    value = writer.get(tables.waits, job_key)
-    gone = _with_prefix(context, tables.waits, job_key, limit + 2)
+    value = writer.get(tables.waits, packed_job)
+    gone = _with_prefix(context, tables.waits, packed_job, limit + 2)
     if value is not None and len(gone) > 1:
         # The job's Wait row, which lists its upstreams, is deleted last. It is needed to find the edges from those
         # upstreams.
-        gone = [wait_key for wait_key in gone if wait_key != job_key][: max(limit, 1)]
+        gone = [wait_key for wait_key in gone if wait_key != packed_job][: max(limit, 1)]
         writer.delete_many(tables.waits, gone)
         return len(gone)
     if value is not None:
         upstreams = id_columns.split_ids(Wait.unpack(value).upstreams)
         for upstream in upstreams:
-            writer.delete(tables.edges, keys.edge(upstream, job_key))
+            writer.delete(tables.edges, keys.edge(upstream, packed_job))
             if not _edges_after(context, upstream, 0, 1):
                 writer.delete(tables.edges, keys.edges_of(upstream))
-        writer.delete(tables.waits, job_key)
+        writer.delete(tables.waits, packed_job)
         return len(upstreams)
-    gone = _with_prefix(context, tables.edges, job_key, max(limit, 1))
+    gone = _with_prefix(context, tables.edges, packed_job, max(limit, 1))
     if gone:
         writer.delete_many(tables.edges, gone)
         expiry.check_upstream_failed(context, [edge[keys.ID_BYTES :] for edge in gone])

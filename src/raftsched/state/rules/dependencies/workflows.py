@@ -40,8 +40,10 @@ def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
     context.graph.has_edges = True
     places = [keys.workflow_node(first, position) for position in range(len(nodes))]
     writer.put_many(tables.workflows, places, [name.encode() for name in nodes])
-    job_keys = id_columns.pack_id_range(first, len(nodes))
-    writer.put_same(tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in job_keys], workflow)
+    packed_jobs = id_columns.pack_id_range(first, len(nodes))
+    writer.put_same(
+        tables.extras, [keys.extra(packed_job, keys.EXTRA_WORKFLOW) for packed_job in packed_jobs], workflow
+    )
 
 
 def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
@@ -80,6 +82,6 @@ def job_removed(context: ApplyContext, job: int) -> int | None:
     return workflow if left == 1 else None
 
 
-def workflow_of(context: ApplyContext, job_key: bytes) -> int:
+def workflow_of(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the id of the job's workflow, or 0 if it is in none."""
-    return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")
+    return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)) or b"")

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.arrays import Ints
-from raftsched.store.due.spans import POSITION, Entries
+from raftsched.store.due.ranges import POSITION, Entries
 
 
 class DueBatch(NamedTuple):

@@ -12,7 +12,7 @@ import numpy as np
 from raftsched.state.context import ApplyContext
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
-from raftsched.store.due import reading, spans
+from raftsched.store.due import ranges, reading
 from raftsched.store.jobs import job_heads
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
@@ -22,7 +22,7 @@ from raftsched.store.queues.ready_blocks import LOWEST_RANK
 class DueLanes:
     """Entries of the due index in firing order, with their lanes."""
 
-    entries: spans.Entries
+    entries: ranges.Entries
     lanes: list[bytes]
     # The position from which the scan continues; None if it has reached its end.
     following: bytes | None
@@ -35,7 +35,7 @@ class DueLanes:
 def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
     """Reads up to `limit` entries of these shards, from the position `start` up to the time `until_ms`."""
     found = reading.oldest(context.writer, shards, start, until_ms, limit + 1)
-    following = next((key[spans.POSITION] for key in found.at(slice(limit, None)).due_keys()), None)
+    following = next((key[ranges.POSITION] for key in found.at(slice(limit, None)).due_keys()), None)
     profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
     # A retry can stay in the index after its job was deleted. Such entries are omitted.
     (present,) = profiles.nonzero()

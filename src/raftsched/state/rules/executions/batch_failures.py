@@ -21,24 +21,24 @@ from raftsched.store.id_columns import picked
 _NEVER, _TOO_LATE = -1, -2
 
 
-def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], kinds: Sequence[Failure]) -> None:
+def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]) -> None:
     """Fails leased or running executions, which the caller has removed from their lease blocks.
 
     `ended` is in order of id, and already has the attempts' start and end times. `errors` has each one's text, and
-    `kinds` the rest of its failure, without times or text.
+    `details` the rest of its failure, without times or text.
     """
     is_cancelled = ended.causes & rows.CANCEL_REQUESTED != 0
     for at in is_cancelled.nonzero()[0].tolist():
         one = rows.ExecutionRow.unpack(execution_row := ended.row(at))
-        failure = replace(kinds[at], started_ms=one.started_ms, ended_ms=one.ended_ms, error=errors[at].decode())
+        failure = replace(details[at], started_ms=one.started_ms, ended_ms=one.ended_ms, error=errors[at].decode())
         failures.end_as_cancelled(context, keys.pack_id(ended.ids.item(at)), execution_row, failure)
     if others := (~is_cancelled).nonzero()[0].tolist():
-        _fail(context, ended.where(~is_cancelled), picked(errors, others), picked(kinds, others))
+        _fail(context, ended.where(~is_cancelled), picked(errors, others), picked(details, others))
 
 
-def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], kinds: Sequence[Failure]) -> None:
+def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]) -> None:
     began_ms = _first_began_ms(ended)
-    retry_ms = _retry_ms(context, ended, kinds, began_ms)
+    retry_ms = _retry_ms(context, ended, details, began_ms)
     is_retried = retry_ms >= 0
     each = zip(
         ended.ids.tolist(), np.where(is_retried, retry_ms, context.now_ms).tolist(), began_ms, errors, strict=True
@@ -49,7 +49,7 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
     }
     failed = ended.changed(failures=ended["failures"] + 1, tails=tails)
     context.queues.count_block(Flow.FAILED, context.catalog.columns(failed["profile"]).counts)
-    for classes, positions in grouped([tuple(kind.classes) for kind in kinds], range(len(kinds))):
+    for classes, positions in grouped([tuple(detail.classes) for detail in details], range(len(details))):
         alike = failed if len(positions) == len(failed) else failed.take(arrays.ints(positions))
         attempts.record_failed(context, alike, failures.outcome_of(classes), classes[0] if classes else "")
     if retried := failed.where(is_retried):
@@ -68,15 +68,19 @@ def _first_began_ms(ended: ExecutionBatch) -> list[int]:
     return [known.get(execution) or leased_ms for execution, leased_ms in each]
 
 
-def _retry_ms(context: ApplyContext, ended: ExecutionBatch, kinds: Sequence[Failure], began_ms: Sequence[int]) -> Ints:
+def _retry_ms(
+    context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure], began_ms: Sequence[int]
+) -> Ints:
     """Returns the time of each execution's next attempt, or _NEVER or _TOO_LATE."""
     columns, counts = context.catalog.columns(ended["profile"]), ended["failures"] + 1
     profiles, found = columns.settings(), []
     # The possible delays, or None without a retry. Executions that failed together share their `Failure` object.
     known: dict[tuple[int, int, int], range | None] = {}
-    for execution, profile, count, kind in zip(ended.ids.tolist(), profiles, counts.tolist(), kinds, strict=True):
-        if (case := (id(profile), count, id(kind))) not in known:
-            known[case] = None if failures.is_last(profile, count, kind) else failures.delays_ms(profile, count, kind)
+    for execution, profile, count, detail in zip(ended.ids.tolist(), profiles, counts.tolist(), details, strict=True):
+        if (case := (id(profile), count, id(detail))) not in known:
+            known[case] = (
+                None if failures.is_last(profile, count, detail) else failures.delays_ms(profile, count, detail)
+            )
         delays_ms = known[case]
         found.append(context.now_ms + jittered_ms(delays_ms, execution, count) if delays_ms else _NEVER)
     if any(traits.max_elapsed_ms for traits in columns.counts):

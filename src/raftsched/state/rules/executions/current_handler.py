@@ -43,11 +43,11 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     return context.catalog.intern_profile(serialized)
 
 
-def reroute_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Gives the job's new handler and queue to its waiting executions that no connected worker could run otherwise."""
     if context.level < levels.LEVEL_2:
         return
-    for execution_key, execution_row in unfinished.in_flight(context, job_key, job_row)[0]:
+    for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
         status, own = (
             execution_row[rows.EXECUTION_STATUS],
             context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),

@@ -17,14 +17,14 @@ from raftsched.store.executions.table import beyond_gap
 _HOPS = 1_000
 
 
-def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
+def newest_left(context: ApplyContext, packed_job: bytes, newest: bytes) -> bytes:
     """Returns the key of the job's newest surviving execution, or NO_EXECUTION. `newest` is the key in the job's row.
 
     Deletes the gap rows that it follows, so the caller must store the result in the job's row.
     """
     while newest != keys.NO_EXECUTION and context.executions.get(newest) is None:
-        gone, newest = newest, beyond_gap(context.writer, job_key, newest)
-        context.writer.delete(context.tables.extras, keys.extra_gap(job_key, gone))
+        gone, newest = newest, beyond_gap(context.writer, packed_job, newest)
+        context.writer.delete(context.tables.extras, keys.extra_gap(packed_job, gone))
     return newest
 
 
@@ -43,9 +43,9 @@ class Gaps:
         """Whether the command deletes this execution."""
         return execution_key in self._gone
 
-    def is_any_left(self, job_key: bytes, gone: bytes) -> bool:
+    def is_any_left(self, packed_job: bytes, gone: bytes) -> bool:
         """Whether the job has a surviving execution that is older than the deleted execution `gone`."""
-        return self._left_before(job_key, gone) != keys.NO_EXECUTION
+        return self._left_before(packed_job, gone) != keys.NO_EXECUTION
 
     def survivor_before(self, execution_row: bytes) -> bytes:
         """Returns the newest surviving execution that is older than this one, or NO_EXECUTION.
@@ -61,31 +61,31 @@ class Gaps:
 
     def remove(self, execution_key: bytes, execution_row: bytes) -> None:
         """Notes that the command deletes this execution."""
-        job_key, before = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PREVIOUS]
+        packed_job, before = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PREVIOUS]
         left = before
         if before in self._gone:
             self._open.pop(before, None)
             left = self._gone[before]
         elif before != keys.NO_EXECUTION and self._context.executions.get(before) is None:
-            left = self._left_before(job_key, before)
+            left = self._left_before(packed_job, before)
             if left != keys.NO_EXECUTION:
-                self._context.writer.delete(self._context.tables.extras, keys.extra_gap(job_key, before))
+                self._context.writer.delete(self._context.tables.extras, keys.extra_gap(packed_job, before))
         self._gone[execution_key] = left
         if left != keys.NO_EXECUTION:
-            self._open[execution_key] = keys.extra_gap(job_key, execution_key)
+            self._open[execution_key] = keys.extra_gap(packed_job, execution_key)
 
     def write(self) -> None:
         """Writes the collected gap rows."""
         for execution_key, key in self._open.items():
             self._context.writer.put(self._context.tables.extras, key, self._gone[execution_key])
 
-    def _left_before(self, job_key: bytes, gone: bytes) -> bytes:
+    def _left_before(self, packed_job: bytes, gone: bytes) -> bytes:
         """Returns the newest surviving execution before the deleted execution `gone`, or NO_EXECUTION.
 
         Compresses the chain of gap rows to at most one row, so that no chain is followed twice.
         """
         writer, tables = self._context.writer, self._context.tables
-        first = at = beyond_gap(writer, job_key, gone)
+        first = at = beyond_gap(writer, packed_job, gone)
         passed: list[bytes] = []
         for _ in range(_HOPS):
             if at in self._gone:
@@ -94,12 +94,12 @@ class Gaps:
             elif at == keys.NO_EXECUTION or self._context.executions.get(at) is not None:
                 break
             else:
-                passed.append(keys.extra_gap(job_key, at))
-                at = beyond_gap(writer, job_key, at)
+                passed.append(keys.extra_gap(packed_job, at))
+                at = beyond_gap(writer, packed_job, at)
         for key in passed:
             writer.delete(tables.extras, key)
         if at == keys.NO_EXECUTION and first != keys.NO_EXECUTION:
-            writer.delete(tables.extras, keys.extra_gap(job_key, gone))
+            writer.delete(tables.extras, keys.extra_gap(packed_job, gone))
         elif at != first:
-            writer.put(tables.extras, keys.extra_gap(job_key, gone), at)
+            writer.put(tables.extras, keys.extra_gap(packed_job, gone), at)
         return at

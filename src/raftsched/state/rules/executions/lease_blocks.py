@@ -21,14 +21,14 @@ from raftsched.store.executions import lease_rows
 from raftsched.store.executions.batch import ExecutionBatch
 
 
-class NewBlock(NamedTuple):
+class NewLeaseBlock(NamedTuple):
     session: int
     token: int
-    # The block's executions, within the batch that is being leased.
+    # The lease block's executions, within the batch that is being leased.
     part: slice
 
 
-def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewBlock]) -> None:
+def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLeaseBlock]) -> None:
     """Creates blocks, each with a deadline for each of its run timeouts. Their parts must cover `leased` in order."""
     writer, tables, now_ms = context.writer, context.tables, context.now_ms
     columns = context.catalog.columns(profiles := leased["profile"])
@@ -39,7 +39,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewBlock
         each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
     sizes = [len(leased.ids[block.part]) for block in blocks]
-    # Levels 1 to 3 lease one block at a time, and list its profiles in order of first appearance.
+    # Levels 1 to 3 lease one lease block at a time, and list its profiles in order of first appearance.
     earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
     if earlier:
         packed = [rows.LeaseRow(now_ms, tuple(timeouts[0]), arrays.pack(leased.ids), earlier).pack()]
@@ -62,7 +62,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewBlock
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
-    """Returns the block with this (session, token) key, or None."""
+    """Returns the lease block with this (session, token) key, or None."""
     value = context.writer.get(context.tables.leases, key)
     return rows.LeaseRow.unpack(value) if value is not None else None
 
@@ -87,13 +87,13 @@ def count_leased(context: ApplyContext, session: int) -> int:
 
 
 def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
-    """Removes `executions`, a column of packed ids, from the block with this key."""
+    """Removes `executions`, a column of packed ids, from the lease block with this key."""
     ended = context.executions.read(arrays.unpack(executions))
     _remove_from(context, [key], np.zeros(len(ended), np.int64), ended)
 
 
 def end(context: ApplyContext, ended: ExecutionBatch) -> None:
-    """Removes executions of any leases from their blocks. Pass their records from before the end of the lease."""
+    """Removes executions of any leases from their lease blocks. Pass their records from before the end of the lease."""
     tokens = ended["token"]
     samples = arrays.last_positions(tokens)
     lease_keys = [*map(keys.lease, ended["session"][samples].tolist(), tokens[samples].tolist())]
@@ -101,7 +101,7 @@ def end(context: ApplyContext, ended: ExecutionBatch) -> None:
 
 
 def _remove_from(context: ApplyContext, lease_keys: Sequence[bytes], positions: Ints, ended: ExecutionBatch) -> None:
-    """Removes each execution from the block at its position in `lease_keys`. Deletes the blocks that become empty."""
+    """Removes each execution from the lease block at its position in `lease_keys`. Deletes emptied blocks."""
     writer, tables, profiles = context.writer, context.tables, ended["profile"]
     stored = [_existing(context, key) for key in lease_keys]
     shortened = lease_rows.without(stored, positions, ended.ids, profiles)
@@ -111,7 +111,7 @@ def _remove_from(context: ApplyContext, lease_keys: Sequence[bytes], positions: 
             continue
         writer.delete(tables.leases, key)
         for deadline_ms in lease_rows.deadlines_ms(before):
-            # The row of the block's deadline may be missing, because it is deleted when that deadline is reached.
+            # The row of the lease block's deadline may be missing, because it is deleted when that deadline is reached.
             writer.delete(tables.deadlines, keys.deadline(keys.RUN_TIMEOUT, deadline_ms, *keys.unpack_pair(key)))
     context.state.leased -= len(ended)
     if context.suspects:

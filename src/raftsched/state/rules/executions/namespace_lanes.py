@@ -2,7 +2,7 @@
 
 A lane is a FIFO subqueue of ready executions, and by default mixes namespaces. The split starts when the first
 restricted worker opens a session, so a cluster without such workers avoids the cost of more lanes. Executions that are
-ready at that time move to their new lanes in bounded steps. Lanes are split only from level 3 on.
+ready at that time move to their new lanes in bounded slices. Lanes are split only from level 3 on.
 
 The ready queue of level 4 always separates namespaces, so nothing moves there. The split then only makes firing
 distinguish their lanes.

@@ -15,7 +15,7 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 
 
-class ReportedBlock(Protocol):
+class ReportedLeaseBlock(Protocol):
     """The part of a report that is about one lease: its fencing token, and the executions' concatenated 8-byte ids."""
 
     token: int
@@ -32,11 +32,11 @@ class Matched(NamedTuple):
 
 def match(
     context: ApplyContext,
-    blocks: Sequence[ReportedBlock],
+    blocks: Sequence[ReportedLeaseBlock],
     states: Collection[int],
     is_repeat: Callable[[ExecutionBatch], Mask],
 ) -> Matched:
-    """Accepts the executions that have their block's token and are in one of `states`.
+    """Accepts the executions that have their lease block's token and are in one of `states`.
 
     `is_repeat` says which executions of a batch already show the report's effect. With the right token, those are
     neither accepted nor stale. If the report names an execution twice, the first valid mention counts.

@@ -25,17 +25,17 @@ from raftsched.store.arrays import Mask
 from raftsched.store.executions.batch import ExecutionBatch
 
 
-def _steps(*paths: tuple[Event, ...]) -> dict[int, bytes]:
+def _next_states(*paths: tuple[Event, ...]) -> dict[int, bytes]:
     """Maps each state to the status byte after the first of these event sequences that is legal in that state."""
-    steps = {}
+    next_states = {}
     for state in ExecutionState:
         for path in paths:
             try:
-                steps[int(state)] = bytes((state_after(state, path),))
+                next_states[int(state)] = bytes((state_after(state, path),))
                 break
             except IllegalTransition:
                 continue
-    return steps
+    return next_states
 
 
 def status(state: ExecutionState) -> bytes:
@@ -55,17 +55,17 @@ def _flags(*states: int) -> Mask:
 
 IS_TERMINAL: frozenset[int] = frozenset(map(int, TERMINAL))
 
-LEASE = _steps((Event.LEASE,))
-START = _steps((Event.START,))
-SUCCEED = _steps(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
-FAIL = _steps(BEGAN_AND_FAILED, (Event.FAIL,))
-SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
+LEASE = _next_states((Event.LEASE,))
+START = _next_states((Event.START,))
+SUCCEED = _next_states(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
+FAIL = _next_states(BEGAN_AND_FAILED, (Event.FAIL,))
+SNOOZE = _next_states(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
 # The event DEAD_LETTER comes after the last attempt, or while the execution waits in the ready queue.
-DEAD_LETTER = _steps(BEGAN_AND_FAILED_PERMANENTLY, FAILED_PERMANENTLY, (Event.DEAD_LETTER,))
-RETRY = _steps((Event.RETRY_DUE,))
-DEFER = _steps((Event.DEFER,))
-LOSE = _steps((Event.LEASE_LOST,))
-RELEASE = _steps((Event.RELEASE,))
-CANCEL = _steps((Event.CANCEL,))
+DEAD_LETTER = _next_states(BEGAN_AND_FAILED_PERMANENTLY, FAILED_PERMANENTLY, (Event.DEAD_LETTER,))
+RETRY = _next_states((Event.RETRY_DUE,))
+DEFER = _next_states((Event.DEFER,))
+LOSE = _next_states((Event.LEASE_LOST,))
+RELEASE = _next_states((Event.RELEASE,))
+CANCEL = _next_states((Event.CANCEL,))
 # REVOKE cancels an execution in any unfinished state, even while a worker runs it.
-REVOKE = _steps((Event.REVOKE,), (Event.CANCEL,))
+REVOKE = _next_states((Event.REVOKE,), (Event.CANCEL,))

@@ -23,26 +23,26 @@ MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 Execution = tuple[bytes, bytes]
 
 
-def in_flight(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+def in_flight(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """Returns the job's unfinished executions, and whether there may be more beyond MAX_EXECUTIONS.
 
     From level 3 on the oldest comes first; before that, the newest. The order matters to a cancel: each cancelled
     execution may start a downstream job, whose overlap policy must get the ticks in ascending order.
     """
-    found, has_more = _newest_first(context, job_key, job_row)
+    found, has_more = _newest_first(context, packed_job, job_row)
     return found[::-1] if context.level >= levels.LEVEL_3 else found, has_more
 
 
-def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+def _newest_first(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """Works like `in_flight`, but always returns the newest execution first.
 
     Searches the history only if the job allows unlimited overlap, or `require_history_search` was called for it.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
+    if context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_UNSEARCHED)) is not None:
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
-    if settings.tracks_unfinished or job_key in context.tracked:
-        tracked = of_job(context, job_key, MAX_EXECUTIONS + 1)
+    if settings.tracks_unfinished or packed_job in context.tracked:
+        tracked = of_job(context, packed_job, MAX_EXECUTIONS + 1)
         found = context.executions.get_many(tracked[:MAX_EXECUTIONS])
         return list(reversed(found)), len(tracked) > MAX_EXECUTIONS
     if settings.skips_overlap:
@@ -56,12 +56,12 @@ def is_unstarted(execution_row: bytes) -> bool:
     return is_pending and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
-def require_history_search(context: ApplyContext, job_key: bytes) -> None:
+def require_history_search(context: ApplyContext, packed_job: bytes) -> None:
     """Makes `in_flight` always search this job's history.
 
     Call when the job's overlap policy changes while it may have more unfinished executions than one search can find.
     """
-    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED), b"")
+    context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_UNSEARCHED), b"")
 
 
 def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Execution], bool]:
@@ -81,43 +81,43 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
     return found, execution_key != keys.NO_EXECUTION
 
 
-def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[bytes]:
+def of_job(context: ApplyContext, packed_job: bytes, limit: int | None = None) -> list[bytes]:
     """Returns the keys of up to `limit` unfinished executions of a tracked job, oldest first."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.unfinished)
-    if cursor.set_range(job_key):
+    if cursor.set_range(packed_job):
         for key in cursor.iternext(values=False):
-            if not key.startswith(job_key) or len(found) == limit:
+            if not key.startswith(packed_job) or len(found) == limit:
                 break
             found.append(key[keys.ID_BYTES :])
     return found
 
 
-def count_reaches(context: ApplyContext, job_key: bytes, count: int) -> bool:
+def count_reaches(context: ApplyContext, packed_job: bytes, count: int) -> bool:
     """Whether a tracked job has at least `count` unfinished executions."""
-    return has_at_least(context.writer, context.tables.unfinished, job_key, count)
+    return has_at_least(context.writer, context.tables.unfinished, packed_job, count)
 
 
-def add(context: ApplyContext, job_key: bytes, execution_key: bytes) -> None:
-    context.writer.put(context.tables.unfinished, keys.unfinished(job_key, execution_key), b"")
+def add(context: ApplyContext, packed_job: bytes, execution_key: bytes) -> None:
+    context.writer.put(context.tables.unfinished, keys.unfinished(packed_job, execution_key), b"")
 
 
-def remove(context: ApplyContext, job_key: bytes, execution_key: bytes) -> bool:
+def remove(context: ApplyContext, packed_job: bytes, execution_key: bytes) -> bool:
     """Removes the execution from the table, and returns whether it was listed."""
-    return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution_key))
+    return context.writer.delete(context.tables.unfinished, keys.unfinished(packed_job, execution_key))
 
 
-def track(context: ApplyContext, job_key: bytes) -> None:
+def track(context: ApplyContext, packed_job: bytes) -> None:
     """Tracks the job, regardless of its overlap policy, until it has no unfinished execution."""
-    if job_key not in context.tracked:
-        context.writer.put(context.tables.meta, meta_keys.META_TRACKED + job_key, b"")
-        context.tracked.add(job_key)
+    if packed_job not in context.tracked:
+        context.writer.put(context.tables.meta, meta_keys.META_TRACKED + packed_job, b"")
+        context.tracked.add(packed_job)
 
 
-def untrack(context: ApplyContext, job_key: bytes) -> None:
-    if job_key in context.tracked:
-        context.writer.delete(context.tables.meta, meta_keys.META_TRACKED + job_key)
-        context.tracked.discard(job_key)
+def untrack(context: ApplyContext, packed_job: bytes) -> None:
+    if packed_job in context.tracked:
+        context.writer.delete(context.tables.meta, meta_keys.META_TRACKED + packed_job)
+        context.tracked.discard(packed_job)
 
 
 def any_tracked(context: ApplyContext) -> bool:

@@ -38,19 +38,19 @@ def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> Non
     operation_queue.wake_retirement(context, keys.pack_id(row.job))
 
 
-def cancel_running(context: ApplyContext, job_key: bytes) -> None:
-    for number, row in running_backfills(context.writer, job_key).items():
+def cancel_running(context: ApplyContext, packed_job: bytes) -> None:
+    for number, row in running_backfills(context.writer, packed_job).items():
         end(context, number, row, _CANCELLED)
 
 
-def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
+def forget_some(context: ApplyContext, packed_job: bytes, limit: int) -> int:
     """Deletes up to `limit` backfills of a deleted job, and returns their number."""
     writer, table = context.writer, context.tables.backfills
     cursor = writer.cursor(table)
     found: list[bytes] = []
-    if cursor.set_range(of_job(job_key)):
+    if cursor.set_range(of_job(packed_job)):
         for key in cursor.iternext(values=False):
-            if not key.startswith(of_job(job_key)[: -keys.ID_BYTES]) or len(found) == limit:
+            if not key.startswith(of_job(packed_job)[: -keys.ID_BYTES]) or len(found) == limit:
                 break
             found.append(key)
     for key in found:

@@ -27,7 +27,7 @@ from raftsched.v1 import execution_pb2
 _IS_UNFINISHED = np.array([status != 0 and status not in IS_TERMINAL for status in range(256)])
 
 
-class _Step(NamedTuple):
+class _TickDecision(NamedTuple):
     """Which tick fires, and which comes next (0: unknown). The `passed` ticks up to `passed_last_ms` are skipped."""
 
     fire_ms: int
@@ -86,44 +86,53 @@ class FirePlan:
             self.overlaps |= skips & self.recurs & self._among(self._context.tracked)
 
     def _find_ticks(self) -> None:
+        """Sets `next_ms` of the recurring jobs, and `fire_ms` of the late ones, unless they must fire singly."""
         context = self._context
         if context.successors:
+            # The overlap policy of a job that has replaced another also counts the runs of its predecessor.
             self.fires_singly |= self.recurs & self._among(context.successors)
-        # `jitter_ms` is wrong if `catch_up_interval` has postponed the job, or if its due time was raised to 0.
+        # The next due time is derived from `jitter_ms`, which is wrong if `catch_up_interval` has postponed the job.
         if arrays.any_true(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
             has_jitter = self._having(lambda traits: traits.jitter_ms > 0)
             self.fires_singly |= self.recurs & is_paced & (has_jitter | (self.jitter_ms != 0))
+        # It is also wrong if a negative due time was raised to 0.
         self.fires_singly |= self.recurs & (self.due_ms == 0)
         ticking = self.recurs & ~self.fires_singly
         self.next_ms[ticking] = context.ticks.next_ticks.after(self._heads["schedule"][ticking], self.fire_ms[ticking])
 
+        # A job is *behind* if its next tick is due too. It is *irregular* if `fire_ms` may not be the tick to run: it
+        # is behind, its next tick is unknown, or this tick may have run before the clock was set back.
         is_behind = (self.next_ms != 0) & (self.next_ms + self.jitter_ms <= context.now_ms)
         is_missed = context.now_ms - self.due_ms > MISSED_AFTER_MS
         is_irregular = is_behind | (self.next_ms == 0)
         if context.rewind.epoch:
             is_irregular |= self.fire_ms <= context.rewind.ran_until_ms
+        # `_catch_up` implements only the default policy, which runs the latest tick.
         has_own_catch_up = self._having(lambda traits: not traits.fires_latest_only)
         self.fires_singly |= ticking & has_own_catch_up & (is_behind | is_missed)
+        # The tracking policies were checked for `fire_ms`, and may decide otherwise for a later tick.
         self.fires_singly |= ticking & self.needs_tracking & is_irregular
         if arrays.any_true(late := ticking & is_irregular & ~self.fires_singly):
             self._catch_up(late)
 
     def _catch_up(self, chosen: Mask) -> None:
         """Moves jobs to their latest due tick, and records the ticks that they pass."""
-        context, step_of = self._context, cache(self._step)
+        context, decide = self._context, cache(self._decide)
         fire_ms, next_ms = [], []
-        for job_key, schedule, tick_ms, jitter_ms in self._each(chosen):
-            step = step_of(schedule, tick_ms, context.now_ms - jitter_ms)
-            fire_ms.append(step.fire_ms if step else -1)
-            next_ms.append(step.next_ms if step else 0)
-            if step and step.passed:
-                timetable, last_ms = self._timetable(schedule), step.passed_last_ms
-                skipped.record_passed(context, timetable, job_key, tick_ms, last_ms, step.passed, jitter_ms=jitter_ms)
+        for packed_job, schedule, tick_ms, jitter_ms in self._each(chosen):
+            decision = decide(schedule, tick_ms, context.now_ms - jitter_ms)
+            fire_ms.append(decision.fire_ms if decision else -1)
+            next_ms.append(decision.next_ms if decision else 0)
+            if decision and decision.passed:
+                timetable, last_ms = self._timetable(schedule), decision.passed_last_ms
+                skipped.record_passed(
+                    context, timetable, packed_job, tick_ms, last_ms, decision.passed, jitter_ms=jitter_ms
+                )
         self.fire_ms[chosen], self.next_ms[chosen] = fire_ms, next_ms
         self.fires_singly |= self.fire_ms < 0
 
-    def _step(self, schedule: int, tick_ms: int, until_ms: int) -> _Step | None:
-        """Returns the step from `tick_ms` to the latest tick up to `until_ms`.
+    def _decide(self, schedule: int, tick_ms: int, until_ms: int) -> _TickDecision | None:
+        """Returns the decision that leads from `tick_ms` to the latest tick up to `until_ms`.
 
         Returns None if the tick table does not show which tick is the latest or how many are skipped, or if that tick
         may have run before the clock was set back.
@@ -135,16 +144,16 @@ class FirePlan:
             return None
         if ran_ahead.any_has_run(self._context, fire_ms) or (next_ms and timetable.omitted(fire_ms, next_ms)):
             return None
-        return _Step(fire_ms, next_ms or 0, passed, before_ms)
+        return _TickDecision(fire_ms, next_ms or 0, passed, before_ms)
 
     def _record_overlaps(self) -> None:
         if arrays.any_true(chosen := self.overlaps & ~self.fires_singly):
             reason = execution_pb2.SKIP_REASON_OVERLAP
-            for job_key, schedule, tick_ms, _ in self._each(chosen):
-                skipped.record(self._context, self._timetable(schedule), job_key, reason, tick_ms, tick_ms, 1)
+            for packed_job, schedule, tick_ms, _ in self._each(chosen):
+                skipped.record(self._context, self._timetable(schedule), packed_job, reason, tick_ms, tick_ms, 1)
 
     def _each(self, chosen: Mask) -> Iterator[tuple[bytes, int, int, int]]:
-        """Returns the key, the schedule, `fire_ms` and `jitter_ms` of each chosen job."""
+        """Returns the packed id, the schedule, `fire_ms` and `jitter_ms` of each chosen job."""
         return zip(
             arrays.as_keys(self._heads.ids[chosen]),
             self._heads["schedule"][chosen].tolist(),
@@ -158,8 +167,8 @@ class FirePlan:
             return np.zeros(len(self._heads), np.bool_)
         return self._profiles.each(condition).astype(np.bool_)
 
-    def _among(self, job_keys: set[bytes]) -> Mask:
-        return np.frombuffer(bytes(map(job_keys.__contains__, arrays.as_keys(self._heads.ids))), np.bool_)
+    def _among(self, packed_jobs: set[bytes]) -> Mask:
+        return np.frombuffer(bytes(map(packed_jobs.__contains__, arrays.as_keys(self._heads.ids))), np.bool_)
 
     def _timetable(self, schedule: int) -> Timetable:
         if schedule not in self._timetables:

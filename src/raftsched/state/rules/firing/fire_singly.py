@@ -33,23 +33,23 @@ from raftsched.v1 import execution_pb2
 OF_SCHEDULE = 0
 
 
-def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+def needs_decision(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int) -> bool:
     """Whether `max_runs`, the start deadline or an overlap policy with a limit could affect this occurrence."""
-    if profile.message.max_runs or job_key in context.tracked or job_key in context.successors:
+    if profile.message.max_runs or packed_job in context.tracked or packed_job in context.successors:
         return True
     if profile.tracks_unfinished and (
-        unfinished.count_reaches(context, job_key, 1) or overlap_queue.length_reaches(context, job_key, 1)
+        unfinished.count_reaches(context, packed_job, 1) or overlap_queue.length_reaches(context, packed_job, 1)
     ):
         return True
     return start_deadline.has_passed(context, profile, tick_ms, OF_SCHEDULE)
 
 
-def fire_job(context: ApplyContext, job_key: bytes) -> None:
+def fire_job(context: ApplyContext, packed_job: bytes) -> None:
     """Like fire_jobs, for one job."""
-    fire_jobs(context, (job_key,), Budget(context.writer))
+    fire_jobs(context, (packed_job,), Budget(context.writer))
 
 
-def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
+def fire_jobs(context: ApplyContext, packed_jobs: Iterable[bytes], budget: Budget) -> int:
     """Fires waiting jobs that the caller has removed from the due index, and returns the number handled.
 
     That number includes jobs whose occurrence was skipped or queued. Stops when the budget is spent, but always handles
@@ -59,54 +59,56 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
     # Jobs of one schedule share a Timetable, the object that looks up its ticks. It caches the search for the start of
     # a long catch-up.
     timetables: dict[bytes, Timetable] = {}
-    for job_key in job_keys:
+    for packed_job in packed_jobs:
         if fired and budget.is_spent:
             break
         fired += 1
-        job_row = job_table.get_all(context.writer, [job_key])[0]
+        job_row = job_table.get_all(context.writer, [packed_job])[0]
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
-        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
+        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))
         label = job_row[rows.JOB_SCHEDULE]
         if label == rows.NO_SCHEDULE:
-            _fire_one_off(context, profile, job_key, job_row)
+            _fire_one_off(context, profile, packed_job, job_row)
             continue
         if label not in timetables:
             timetables[label] = context.ticks.timetable(context.catalog.schedule(label))
-        _fire_tick(context, profile, timetables[label], job_key, job_row)
+        _fire_tick(context, profile, timetables[label], packed_job, job_row)
     return fired
 
 
-def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_row: bytes) -> None:
+def _fire_one_off(context: ApplyContext, profile: Profile, packed_job: bytes, job_row: bytes) -> None:
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.has_passed(context, profile, scheduled_for_ms, OF_SCHEDULE):
         # The overlap policy is ignored: a one-off has only this occurrence, so it runs even while a triggered execution
         # is unfinished. The batch path does the same.
-        overlap.start(context, job_key, job_row, scheduled_for_ms, OF_SCHEDULE, ignore_overlap=True)
+        overlap.start(context, packed_job, job_row, scheduled_for_ms, OF_SCHEDULE, ignore_overlap=True)
         if profile.has_key:
-            places.admit_one(context, job_key)
+            places.admit_one(context, packed_job)
         return
     # A one-off's state derives from its execution, so even a skipped one-off gets an execution, which is cancelled at
     # once.
-    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, OF_SCHEDULE)
+    execution_key, job_row = spawn(context, packed_job, job_row, scheduled_for_ms, OF_SCHEDULE)
     execution_row = context.executions.get_all([execution_key])[0]
     leave_ready(context, execution_key, execution_row)
     start_deadline.skip(context, execution_key, execution_row)
 
 
-def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:
+def _fire_tick(
+    context: ApplyContext, profile: Profile, timetable: Timetable, packed_job: bytes, job_row: bytes
+) -> None:
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
-    if _has_reached_max_runs(context, profile, job_key):
-        completion.complete(context, job_key, job_row)
+    jitter_ms = profile.jitter_of(keys.unpack_id(packed_job))
+    if _has_reached_max_runs(context, profile, packed_job):
+        completion.complete(context, packed_job, job_row)
         return
     until_ms = context.now_ms - jitter_ms
-    plan = catch_up.plan(context, profile, timetable, job_key, tick_ms, until_ms)
+    plan = catch_up.plan(context, profile, timetable, packed_job, tick_ms, until_ms)
     if plan.passed:
         skipped.record_passed(
             context,
             timetable,
-            job_key,
+            packed_job,
             tick_ms,
             plan.passed_last_ms,
             plan.passed,
@@ -114,22 +116,22 @@ def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, jo
             jitter_ms=jitter_ms,
         )
     if plan.is_cut_off:
-        _wait_for_ticks(context, timetable, job_key, job_row, plan, tick_ms)
+        _wait_for_ticks(context, timetable, packed_job, job_row, plan, tick_ms)
         return
     last_ms = plan.latest_ms
     if plan.fire_ms is not None:
-        job_row, last_ms = _start(context, profile, timetable, job_key, job_row, plan.fire_ms, plan.latest_ms)
-        if _has_reached_max_runs(context, profile, job_key):
-            completion.complete(context, job_key, rows.changed_job(job_row, scheduled_for_ms=plan.fire_ms))
+        job_row, last_ms = _start(context, profile, timetable, packed_job, job_row, plan.fire_ms, plan.latest_ms)
+        if _has_reached_max_runs(context, profile, packed_job):
+            completion.complete(context, packed_job, rows.changed_job(job_row, scheduled_for_ms=plan.fire_ms))
             return
-    _schedule_next_tick(context, profile, timetable, job_key, job_row, last_ms, jitter_ms)
+    _schedule_next_tick(context, profile, timetable, packed_job, job_row, last_ms, jitter_ms)
 
 
 def _start(
     context: ApplyContext,
     profile: Profile,
     timetable: Timetable,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     fire_ms: int,
     latest_ms: int,
@@ -138,30 +140,32 @@ def _start(
 
     Returns the job's row and the last tick that was handled, which may be as late as `latest_ms`, the latest due tick.
     """
-    if ran_ahead.has_run(context, job_key, fire_ms):
+    if ran_ahead.has_run(context, packed_job, fire_ms):
         return job_row, fire_ms
     if start_deadline.has_passed(context, profile, fire_ms, OF_SCHEDULE):
-        start_deadline.record(context, job_key, job_row, fire_ms, OF_SCHEDULE)
+        start_deadline.record(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
         return job_row, fire_ms
-    started = overlap.start(context, job_key, job_row, fire_ms, OF_SCHEDULE)
+    started = overlap.start(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:
         # The remaining due ticks would fire in this same instant and overlap too, so they are skipped as one range.
         # With `catch_up_interval`, each tick fires at a different time and is decided separately.
         first_ms = timetable.after(fire_ms)
         if first_ms is not None:
-            outages.record_omitted(context, timetable, job_key, fire_ms, profile.jitter_of(keys.unpack_id(job_key)))
+            outages.record_omitted(
+                context, timetable, packed_job, fire_ms, profile.jitter_of(keys.unpack_id(packed_job))
+            )
             _, _, more = timetable.latest(first_ms, latest_ms)
             reason = execution_pb2.SKIP_REASON_OVERLAP
-            skipped.record(context, timetable, job_key, reason, first_ms, latest_ms, more + 1)
+            skipped.record(context, timetable, packed_job, reason, first_ms, latest_ms, more + 1)
             return started.job_row, latest_ms
     if not started.skipped and profile.message.max_runs:
-        key = keys.extra(job_key, keys.EXTRA_RUNS)
-        context.writer.put(context.tables.extras, key, keys.pack_id(_runs(context, job_key) + 1))
+        key = keys.extra(packed_job, keys.EXTRA_RUNS)
+        context.writer.put(context.tables.extras, key, keys.pack_id(_runs(context, packed_job) + 1))
     return started.job_row, fire_ms
 
 
 def _wait_for_ticks(
-    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
+    context: ApplyContext, timetable: Timetable, packed_job: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
 ) -> None:
     """Makes the job wait until the leader has extended its tick table.
 
@@ -174,14 +178,14 @@ def _wait_for_ticks(
         after_ms = tick_ms
     else:
         after_ms = fire_ms - 1
-    _set_awaiting_ticks(context, job_key, job_row, after_ms)
+    _set_awaiting_ticks(context, packed_job, job_row, after_ms)
 
 
 def _schedule_next_tick(
     context: ApplyContext,
     profile: Profile,
     timetable: Timetable,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     last_ms: int,
     jitter_ms: int,
@@ -193,36 +197,36 @@ def _schedule_next_tick(
     """
     next_ms = timetable.after(last_ms)
     if next_ms is None:
-        _set_awaiting_ticks(context, job_key, job_row, last_ms)
+        _set_awaiting_ticks(context, packed_job, job_row, last_ms)
         return
-    outages.record_omitted(context, timetable, job_key, last_ms, jitter_ms)
+    outages.record_omitted(context, timetable, packed_job, last_ms, jitter_ms)
     now_ms, due_ms = context.now_ms, next_ms + jitter_ms
     is_behind = due_ms <= now_ms
     interval_ms = profile.message.catch_up_interval_ms
     if is_behind and interval_ms and catch_up.is_missed(last_ms + jitter_ms, now_ms):
-        paced = keys.extra(job_key, keys.EXTRA_PACED)
+        paced = keys.extra(packed_job, keys.EXTRA_PACED)
         context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
     job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
-    job_table.put(context.writer, job_key, job_row)
-    due_entry.put(context, job_key, job_row)
+    job_table.put(context.writer, packed_job, job_row)
+    due_entry.put(context, packed_job, job_row)
     if catch_up.is_missed(due_ms, now_ms):
-        catch_up.keep_ticks(context, job_key, job_row)
+        catch_up.keep_ticks(context, packed_job, job_row)
     else:
-        catch_up.caught_up(context, job_key, job_row)
+        catch_up.caught_up(context, packed_job, job_row)
 
 
-def _set_awaiting_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
+def _set_awaiting_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, last_ms: int) -> None:
     """Makes the job wait until the leader has extended its schedule's tick table beyond `last_ms`."""
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
-    job_table.put(context.writer, job_key, job_row)
-    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    job_table.put(context.writer, packed_job, job_row)
+    context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + packed_job, b"")
 
 
-def _runs(context: ApplyContext, job_key: bytes) -> int:
-    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
+def _runs(context: ApplyContext, packed_job: bytes) -> int:
+    value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RUNS))
     return keys.unpack_id(value) if value is not None else 0
 
 
-def _has_reached_max_runs(context: ApplyContext, profile: Profile, job_key: bytes) -> bool:
+def _has_reached_max_runs(context: ApplyContext, profile: Profile, packed_job: bytes) -> bool:
     max_runs = profile.message.max_runs
-    return bool(max_runs) and _runs(context, job_key) >= max_runs
+    return bool(max_runs) and _runs(context, packed_job) >= max_runs

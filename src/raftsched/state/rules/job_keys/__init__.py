@@ -27,5 +27,5 @@ Invariants:
   SNOOZED without ever having been leased. Its entry in the due index is at NEVER_MS exactly if a job is ahead.
 * A job only moves up. So an execution passes the gate (places.py) when it is created, and retries need no check.
 
-commands/job_keys.py carries the decisions out. In all code, a variable `job_key` is a job's packed id, not its key.
+commands/job_keys.py carries the decisions out. In all code, a variable `packed_job` is a job's packed id, not its key.
 """

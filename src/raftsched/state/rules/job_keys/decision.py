@@ -66,22 +66,22 @@ def occupants_of(context: ApplyContext, digests: Iterable[bytes]) -> dict[bytes,
     """Returns the jobs of those keys that have any, in running order."""
     writer = context.writer
     stored = writer.get_many(context.tables.job_keys, digests)
-    job_keys = id_columns.split_ids(b"".join([jobs for _, jobs in stored]))
-    job_rows = job_table.get_all(writer, job_keys)
+    packed_jobs = id_columns.split_ids(b"".join([jobs for _, jobs in stored]))
+    job_rows = job_table.get_all(writer, packed_jobs)
     fired = sorted({job_row[rows.JOB_LAST_EXECUTION] for job_row in job_rows} - {keys.NO_EXECUTION})
     executions = dict(context.executions.get_many(fired)) if fired else {}
     found: dict[bytes, list[Occupant]] = {}
-    for job_key, job_row in zip(job_keys, job_rows, strict=True):
-        one = _stored(context, job_key, job_row, executions.get(job_row[rows.JOB_LAST_EXECUTION], b""))
+    for packed_job, job_row in zip(packed_jobs, job_rows, strict=True):
+        one = _stored(context, packed_job, job_row, executions.get(job_row[rows.JOB_LAST_EXECUTION], b""))
         found.setdefault(one.digest, []).append(one)
     return found
 
 
-def _stored(context: ApplyContext, job_key: bytes, job_row: bytes, execution_row: bytes) -> Occupant:
-    key, profile = key_rows.of_job(context.writer, job_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
+def _stored(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_row: bytes) -> Occupant:
+    key, profile = key_rows.of_job(context.writer, packed_job), context.catalog.profile(job_row[rows.JOB_PROFILE])
     # A clock rewind does not repair a job that is ready, so its create time may lie in the future.
     created_ms = min(context.now_ms, rows.number_at(job_row, rows.JOB_CREATED_MS))
-    one = Occupant(keys.unpack_id(job_key), key.digest, key.text, created_ms, key.sent_ms, key.sends)
+    one = Occupant(keys.unpack_id(packed_job), key.digest, key.text, created_ms, key.sent_ms, key.sends)
     one.job_row, one.execution_row, one.queues = job_row, execution_row, (profile.source.queue,)
     if execution_row:
         one.queues += (context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source.queue,)
@@ -99,10 +99,10 @@ def _require_downstream_queues(context: ApplyContext, replaced: dict[tuple[froze
     `replaced` has the jobs by the caller's queues and their namespace.
     """
     writer, left = context.writer, MAX_CHECKED_EDGES
-    for (allowed, namespace), job_keys in replaced.items():
-        seen, newest = {keys.NO_JOB}, sorted(job_keys)
+    for (allowed, namespace), packed_jobs in replaced.items():
+        seen, newest = {keys.NO_JOB}, sorted(packed_jobs)
         while newest:
-            edges = (edge for job_key in newest for edge, _ in with_prefix(writer, context.tables.edges, job_key))
+            edges = (edge for packed_job in newest for edge, _ in with_prefix(writer, context.tables.edges, packed_job))
             found = [edge[keys.ID_BYTES :] for edge in islice(edges, left + 1)]
             if (left := left - len(found)) < 0:
                 raise PermissionDenied("The key's job has too many dependent jobs to check their queues.", field="key")

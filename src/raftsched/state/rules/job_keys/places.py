@@ -19,23 +19,25 @@ def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
     writer, tables = context.writer, context.tables
     if not writer.has_rows(tables.job_keys):
         return new
-    job_keys = _jobs_with_keys(new, context.catalog.columns(new["profile"]))
+    packed_jobs = _jobs_with_keys(new, context.catalog.columns(new["profile"]))
     # The jobs have left the due index, where replacing.py may have kept their positions.
-    for paced, _ in writer.get_many(tables.extras, [keys.extra(job_key, keys.EXTRA_PACED) for job_key in job_keys]):
+    for paced, _ in writer.get_many(
+        tables.extras, [keys.extra(packed_job, keys.EXTRA_PACED) for packed_job in packed_jobs]
+    ):
         writer.delete(tables.extras, paced)
-    found = writer.get_many(tables.job_keys, key_rows.digests_of(writer, job_keys))
-    if not (behind := {jobs[keys.ID_BYTES :] for _, jobs in found}.intersection(job_keys)):
+    found = writer.get_many(tables.job_keys, key_rows.digests_of(writer, packed_jobs))
+    if not (behind := {jobs[keys.ID_BYTES :] for _, jobs in found}.intersection(packed_jobs)):
         return new
-    is_behind = arrays.ints([job_key in behind for job_key in new.job_keys()]) != 0
+    is_behind = arrays.ints([packed_job in behind for packed_job in new.packed_jobs()]) != 0
     for execution_key, execution_row in new.where(is_behind).items():
         defer(context, execution_key, execution_row, NEVER_MS)
     return new.where(~is_behind)
 
 
-def admit_one(context: ApplyContext, job_key: bytes) -> None:
+def admit_one(context: ApplyContext, packed_job: bytes) -> None:
     """Like `admit`, for a job whose execution has just been created and made ready."""
-    if key_rows.job_ahead(context.writer, keys.unpack_id(job_key)):
-        ((execution_key, execution_row),) = executions_of(context, [job_key])
+    if key_rows.job_ahead(context.writer, keys.unpack_id(packed_job)):
+        ((execution_key, execution_row),) = executions_of(context, [packed_job])
         leave_waiting(context, execution_key, execution_row)
         defer(context, execution_key, execution_row, NEVER_MS)
 
@@ -67,9 +69,9 @@ def ready_ms(context: ApplyContext, execution_row: bytes) -> int:
     return context.now_ms if rows.cause_of(execution_row) else max(context.now_ms, due_ms)
 
 
-def executions_of(context: ApplyContext, job_keys: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+def executions_of(context: ApplyContext, packed_jobs: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
     """Returns the key and row of the newest execution of each job that has fired."""
-    newest = {job_row[rows.JOB_LAST_EXECUTION] for job_row in job_table.get_all(context.writer, job_keys)}
+    newest = {job_row[rows.JOB_LAST_EXECUTION] for job_row in job_table.get_all(context.writer, packed_jobs)}
     fired = sorted(newest - {keys.NO_EXECUTION})
     return context.executions.get_many(fired) if fired else []
 
@@ -82,26 +84,28 @@ def waiting_job(context: ApplyContext, digest: bytes) -> bytes:
     return last
 
 
-def on_replayed(context: ApplyContext, job_key: bytes) -> None:
+def on_replayed(context: ApplyContext, packed_job: bytes) -> None:
     """Puts the job into the waiting place of its key, if it has a key. The caller must end a job that was there."""
     writer, table = context.writer, context.tables.job_keys
-    for digest in key_rows.digests_of(writer, [job_key]):
+    for digest in key_rows.digests_of(writer, [packed_job]):
         begun = (writer.get(table, digest) or b"").removesuffix(waiting_job(context, digest))
-        writer.put(table, digest, begun + job_key)
-        admit_one(context, job_key)
+        writer.put(table, digest, begun + packed_job)
+        admit_one(context, packed_job)
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    if job_keys := _jobs_with_keys(ended.batch, ended.columns):
-        leave(context, job_keys)
+    if packed_jobs := _jobs_with_keys(ended.batch, ended.columns):
+        leave(context, packed_jobs)
 
 
-def leave(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+def leave(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:
     """Frees the places of jobs that have ended, and lets the jobs behind them move up. Harmless to repeat."""
-    writer, table, gone = context.writer, context.tables.job_keys, {b"", *job_keys}
+    writer, table, gone = context.writer, context.tables.job_keys, {b"", *packed_jobs}
     emptied, firsts = [], []
-    for digest, jobs in writer.get_many(table, sorted(set(key_rows.digests_of(writer, job_keys)))):
-        if left := [job_key for job_key in (jobs[: keys.ID_BYTES], jobs[keys.ID_BYTES :]) if job_key not in gone]:
+    for digest, jobs in writer.get_many(table, sorted(set(key_rows.digests_of(writer, packed_jobs)))):
+        if left := [
+            packed_job for packed_job in (jobs[: keys.ID_BYTES], jobs[keys.ID_BYTES :]) if packed_job not in gone
+        ]:
             writer.put(table, digest, b"".join(left))
             firsts.append(left[0])
         else:

@@ -22,17 +22,17 @@ from raftsched.v1 import event_pb2
 def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns, profile_ids: list[int]) -> None:
     """`values` and `profile_ids` are parallel to `replaced`, whose ids must ascend."""
     writer, tables = context.writer, context.tables
-    job_keys = [keys.pack_id(one.job) for one in replaced]
-    for at, (job_key, one) in enumerate(zip(job_keys, replaced, strict=True)):
+    packed_jobs = [keys.pack_id(one.job) for one in replaced]
+    for at, (packed_job, one) in enumerate(zip(packed_jobs, replaced, strict=True)):
         payload, due_ms, profile = values.payloads[at], values.due_ms[at], keys.pack_small_id(profile_ids[at])
         head = one.job_row[: rows.JOB.size]
         head = rows.changed_job(
             head, scheduled_for_ms=due_ms, created_ms=one.created_ms, payload_bytes=len(payload), profile=profile
         )
-        job_table.put(writer, job_key, job_row := head + values.labels[at])
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
-        delay = keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(due_ms) if at in values.delayed else b""
-        for table, key, value in ((tables.payloads, job_key, payload), (tables.extras, *delay)):
+        job_table.put(writer, packed_job, job_row := head + values.labels[at])
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
+        delay = keys.extra(packed_job, keys.EXTRA_DELAYED), keys.pack_id(due_ms) if at in values.delayed else b""
+        for table, key, value in ((tables.payloads, packed_job, payload), (tables.extras, *delay)):
             if value:
                 writer.put(table, key, value)
             else:
@@ -40,23 +40,23 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
         if one.execution_row:
             _replace_execution(context, job_row, one.execution_row)
         elif job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-            _move_due_entry(context, job_key, one.job_row, job_row)
+            _move_due_entry(context, packed_job, one.job_row, job_row)
         if profile != one.job_row[rows.JOB_PROFILE]:
             context.catalog.marks.note_reference_dropped()
-            overlap.policy_changed(context, job_key, one.job_row, job_row)
-    traces.forget(context, trace_rows.OF_JOB, job_keys)
-    traces.keep(context, trace_rows.OF_JOB, job_keys, values.traces)
+            overlap.policy_changed(context, packed_job, one.job_row, job_row)
+    traces.forget(context, trace_rows.OF_JOB, packed_jobs)
+    traces.keep(context, trace_rows.OF_JOB, packed_jobs, values.traces)
 
 
-def _move_due_entry(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
-    was_due_ms = keys.due_ms_of(due_entry.key_of(context, job_key, before))
+def _move_due_entry(context: ApplyContext, packed_job: bytes, before: bytes, job_row: bytes) -> None:
+    was_due_ms = keys.due_ms_of(due_entry.key_of(context, packed_job, before))
     profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    due_ms = profile.due_ms(keys.unpack_id(job_key), rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    due_ms = profile.due_ms(keys.unpack_id(packed_job), rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
     if was_due_ms <= due_ms <= context.now_ms:
-        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED), keys.pack_id(was_due_ms))
+        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED), keys.pack_id(was_due_ms))
     else:
-        due_entry.remove(context, job_key, before)
-        due_entry.put(context, job_key, job_row)
+        due_entry.remove(context, packed_job, before)
+        due_entry.put(context, packed_job, job_row)
 
 
 def _replace_execution(context: ApplyContext, job_row: bytes, before: bytes) -> None:

@@ -48,15 +48,15 @@ def forget(context: ApplyContext, key: bytes, resource_id: int | None = None) ->
         context.writer.delete(table, declared_keys.REMEMBERED + keys.pack_id(declared.remembered))
 
 
-def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def forget_job(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Removes the job's declaration, and its entry from `index_retired_steps`.
 
     Call before the job is deleted or renamed.
     """
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-        forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
-        _unindex_step(context, job_key, job_row)
-        expiry.check_upstream_failed(context, [job_key])
+        forget(context, _key_of_job(context, job_row), keys.unpack_id(packed_job))
+        _unindex_step(context, packed_job, job_row)
+        expiry.check_upstream_failed(context, [packed_job])
 
 
 def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, retiring_key: bytes) -> None:
@@ -66,9 +66,9 @@ def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration
     step, even if the later job belongs to another workflow or to none.
     """
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
-    for job_key, job_row in job_table.get_many(context.writer, id_columns.pack_id_range(declared.id, count)):
+    for packed_job, job_row in job_table.get_many(context.writer, id_columns.pack_id_range(declared.id, count)):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            context.writer.put(context.tables.declared, _key_of_step(context, job_key, job_row), retiring_key)
+            context.writer.put(context.tables.declared, _key_of_step(context, packed_job, job_row), retiring_key)
 
 
 def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration | None:
@@ -78,13 +78,13 @@ def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration
     return declared if declared is not None and declared.id == workflow else None
 
 
-def would_be_recreated(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def would_be_recreated(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the next deployment would create this unfired job again, if retention removed it."""
-    if workflow := context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)):
+    if workflow := context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_WORKFLOW)):
         declared = of_workflow(context, keys.unpack_id(workflow))
         return declared is not None and not declared.has_run
     declared = get_declaration(context.writer, _key_of_job(context, job_row))
-    return declared is not None and declared.id == keys.unpack_id(job_key)
+    return declared is not None and declared.id == keys.unpack_id(packed_job)
 
 
 def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
@@ -96,19 +96,21 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
     writer = context.writer
     if not writer.has_rows(context.tables.declared):
         return
-    for job_key, job_row in jobs.items():
+    for packed_job, job_row in jobs.items():
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            _unindex_step(context, job_key, job_row)
+            _unindex_step(context, packed_job, job_row)
             declared = get_declaration(writer, _key_of_job(context, job_row))
-            if declared is not None and declared.id == keys.unpack_id(job_key):
+            if declared is not None and declared.id == keys.unpack_id(packed_job):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
                 if context.level >= levels.LEVEL_3 and (last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])):
                     declared.ended = last_row[rows.EXECUTION_STATUS]
                 _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
         return
-    fired = [job_key for job_key, job_row in jobs.items() if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
-    found = writer.get_many(context.tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in fired])
+    fired = [packed_job for packed_job, job_row in jobs.items() if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
+    found = writer.get_many(
+        context.tables.extras, [keys.extra(packed_job, keys.EXTRA_WORKFLOW) for packed_job in fired]
+    )
     for workflow in sorted({value for _, value in found}):
         declared = of_workflow(context, keys.unpack_id(workflow))
         if declared is not None and not declared.has_run:
@@ -170,10 +172,10 @@ def _key_of_job(context: ApplyContext, job_row: bytes) -> bytes:
     return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name)
 
 
-def _key_of_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    return declared_keys.retired_steps(_key_of_job(context, job_row)) + job_key
+def _key_of_step(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
+    return declared_keys.retired_steps(_key_of_job(context, job_row)) + packed_job
 
 
-def _unindex_step(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    if context.writer.get(context.tables.declared, key := _key_of_step(context, job_key, job_row)) is not None:
+def _unindex_step(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+    if context.writer.get(context.tables.declared, key := _key_of_step(context, packed_job, job_row)) is not None:
         context.writer.delete(context.tables.declared, key)

@@ -7,9 +7,9 @@ from raftsched.store.jobs import job_table
 
 
 def find(context: ApplyContext, job: int) -> tuple[bytes, bytes]:
-    """Returns the job's key and row. Raises JobNotFound."""
-    job_key = keys.pack_id(job)
-    job_row = job_table.get(context.writer, job_key)
+    """Returns the job's packed id and row. Raises JobNotFound."""
+    packed_job = keys.pack_id(job)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None:
         raise JobNotFound(f"There is no job {job}.", job=str(job))
-    return job_key, job_row
+    return packed_job, job_row

@@ -49,13 +49,13 @@ def save(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> Non
     context.writer.put(context.tables.declared, key_of(operation), operation.SerializeToString(deterministic=True))
 
 
-def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
+def wake_retirement(context: ApplyContext, packed_job: bytes) -> None:
     """Resumes the retirement that waits for this job's work, if there is one, so that it checks the job again.
 
     Call whenever the job's pending work may have ended: the job is paused, resumed, cancelled or no longer suppressed,
     a backfill ends, or an occurrence leaves its overlap queue.
     """
-    place = declared_keys.awaited_job(job_key)
+    place = declared_keys.awaited_job(packed_job)
     if (operation_key := context.writer.get(context.tables.declared, place)) is not None:
         context.writer.delete(context.tables.declared, place)
         first, token = declared_keys.unpack_operation(operation_key)

@@ -102,8 +102,8 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
             context.job_metrics.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
 
 
-def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
-    if context.is_own and (job_row := job_table.get(context.writer, job_key)):
+def skipped(context: ApplyContext, packed_job: bytes, reason: int, count: int) -> None:
+    if context.is_own and (job_row := job_table.get(context.writer, packed_job)):
         word = execution_pb2.SkipReason.Name(reason).removeprefix("SKIP_REASON_").lower()
         labels = _namespace(context, job_row[rows.JOB_PROFILE]), "skipped", word
         context.job_metrics.occurrences.of(labels, context.now_ms).add(count)

@@ -3,7 +3,7 @@
 A *watched* job has opted into per-job metrics with the label `raftsched/metrics=true`. Its row in the `stored_counts`
 table has the time of its last success, and its *awaited time*: the scheduled time for which the next success is
 expected. The counts exist from level 2 on; jobs and dead letters from level 1 are counted by a migration in bounded
-steps.
+slices.
 """
 
 from collections import Counter
@@ -40,44 +40,46 @@ def apply_changes(context: ApplyContext) -> None:
     for change in context.feed.changes:
         match change.type:
             case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
-                for job_key in _find(context, WATCHED, change.executions.job_keys()):
-                    update_job(context, job_key, has_succeeded=True)
+                for packed_job in _find(context, WATCHED, change.executions.packed_jobs()):
+                    update_job(context, packed_job, has_succeeded=True)
             case event_pb2.EVENT_TYPE_JOB_DELETED:
-                for job_key in _find(context, PAUSED, change.job_keys) | _find(context, WATCHED, change.job_keys):
-                    update_job(context, job_key)
+                for packed_job in _find(context, PAUSED, change.packed_jobs) | _find(
+                    context, WATCHED, change.packed_jobs
+                ):
+                    update_job(context, packed_job)
             case event_pb2.EVENT_TYPE_JOB_CREATED | event_pb2.EVENT_TYPE_JOB_SKIPPED:
                 # new_jobs.py registers new watched jobs directly, which is cheaper than reading every new job here.
                 pass
             case _:
-                for job_key in change.job_keys:
-                    update_job(context, job_key)
+                for packed_job in change.packed_jobs:
+                    update_job(context, packed_job)
 
 
-def update_job(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
+def update_job(context: ApplyContext, packed_job: bytes, *, has_succeeded: bool = False) -> None:
     """Updates the stored counts to match the job's current row, or its deletion."""
     if context.level >= levels.LEVEL_2:
-        job_row = job_table.get(context.writer, job_key)
-        _update_pause_count(context, job_key, job_row)
-        _update_watch(context, job_key, job_row, has_succeeded=has_succeeded)
+        job_row = job_table.get(context.writer, packed_job)
+        _update_pause_count(context, packed_job, job_row)
+        _update_watch(context, packed_job, job_row, has_succeeded=has_succeeded)
 
 
-def _update_pause_count(context: ApplyContext, job_key: bytes, job_row: bytes | None) -> None:
-    counted_in = context.writer.get(context.tables.stored_counts, PAUSED + job_key)
+def _update_pause_count(context: ApplyContext, packed_job: bytes, job_row: bytes | None) -> None:
+    counted_in = context.writer.get(context.tables.stored_counts, PAUSED + packed_job)
     if job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
         if counted_in is None:
             namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace.encode()
-            context.writer.put(context.tables.stored_counts, PAUSED + job_key, namespace)
+            context.writer.put(context.tables.stored_counts, PAUSED + packed_job, namespace)
             _add(context, PAUSED_COUNT + namespace, 1)
     elif counted_in is not None:
-        context.writer.delete(context.tables.stored_counts, PAUSED + job_key)
+        context.writer.delete(context.tables.stored_counts, PAUSED + packed_job)
         _add(context, PAUSED_COUNT + counted_in, -1)
 
 
-def _update_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
-    before = context.writer.get(context.tables.stored_counts, WATCHED + job_key)
+def _update_watch(context: ApplyContext, packed_job: bytes, job_row: bytes | None, *, has_succeeded: bool) -> None:
+    before = context.writer.get(context.tables.stored_counts, WATCHED + packed_job)
     if job_row is None or not _is_watched(job_row):
         if before is not None:
-            context.writer.delete(context.tables.stored_counts, WATCHED + job_key)
+            context.writer.delete(context.tables.stored_counts, WATCHED + packed_job)
         return
     success_ms, awaited_ms = keys.unpack_pair(before) if before is not None else (0, 0)
     # `awaited_ms` is the scheduled time of the run whose success the job awaits. Once it has passed, it stays until an
@@ -86,7 +88,7 @@ def _update_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, 
         has_time = job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         awaited_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if has_time else 0
     times = id_columns.pack_ids((context.now_ms if has_succeeded else success_ms, awaited_ms))
-    context.writer.put(context.tables.stored_counts, WATCHED + job_key, times)
+    context.writer.put(context.tables.stored_counts, WATCHED + packed_job, times)
 
 
 def _is_watched(job_row: bytes) -> bool:
@@ -123,10 +125,10 @@ def is_migrating(context: ApplyContext) -> bool:
 
 def count_some(context: ApplyContext, limit: int) -> None:
     """Advances the migration by up to `limit` jobs and `limit` dead letters."""
-    job_keys = [job_key for job_key, _ in _take(context, JOBS_LEFT, context.tables.jobs, limit)]
-    for job_key, job_row in job_table.get_many(context.writer, job_keys):
+    packed_jobs = [packed_job for packed_job, _ in _take(context, JOBS_LEFT, context.tables.jobs, limit)]
+    for packed_job, job_row in job_table.get_many(context.writer, packed_jobs):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
-            update_job(context, job_key)
+            update_job(context, packed_job)
     dead_letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
     for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in dead_letters).items():
         _add_dead(context, namespace, count)
@@ -150,8 +152,8 @@ def _watches_any(context: ApplyContext) -> bool:
     return cursor.set_range(WATCHED) and cursor.key().startswith(WATCHED)
 
 
-def _find(context: ApplyContext, kind: bytes, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    return find_among(context.writer.cursor(context.tables.stored_counts), kind, job_keys)
+def _find(context: ApplyContext, kind: bytes, packed_jobs: Sequence[bytes]) -> dict[bytes, bytes]:
+    return find_among(context.writer.cursor(context.tables.stored_counts), kind, packed_jobs)
 
 
 def _add_dead(context: ApplyContext, namespace: int, change: int) -> None:

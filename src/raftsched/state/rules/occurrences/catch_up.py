@@ -40,10 +40,10 @@ class Plan:
 
 
 def plan(
-    context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, tick_ms: int, until_ms: int
+    context: ApplyContext, profile: Profile, timetable: Timetable, packed_job: bytes, tick_ms: int, until_ms: int
 ) -> Plan:
     """Plans a job's catch-up. `tick_ms` is the tick that the job waits for, and ticks up to `until_ms` are due."""
-    number = saved_tick_number(context, timetable, job_key, tick_ms)
+    number = saved_tick_number(context, timetable, packed_job, tick_ms)
     latest_ms, before_ms, missed = timetable.latest(tick_ms, until_ms, number=number)
     is_cut_off = timetable.is_cut_off(latest_ms, until_ms)
     kept = max_ticks_to_run(profile.message)
@@ -58,7 +58,7 @@ def plan(
             # The next known tick is not due yet, because of the job's jitter. The job waits for it.
             return Plan(1 + forgotten, fire_ms - SECOND_MS, number, None, latest_ms, is_cut_off)
     oldest_ms = _oldest_ms(profile, until_ms)
-    if latest_ms < oldest_ms or (_never_after_pause(profile) and _was_paused(context, profile, job_key, latest_ms)):
+    if latest_ms < oldest_ms or (_never_after_pause(profile) and _was_paused(context, profile, packed_job, latest_ms)):
         fire_ms = None
     elif fire_ms is not None and fire_ms < oldest_ms:
         fire_ms = timetable.first_from(tick_ms, oldest_ms)
@@ -94,14 +94,14 @@ def is_missed(due_ms: int, now_ms: int) -> bool:
     return now_ms - due_ms > MISSED_AFTER_MS
 
 
-def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def keep_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Stops the schedule's tick table from trimming past ticks that the job may need, until `caught_up` is called.
 
     Does nothing if the job's catch-up policy runs at most the latest missed tick.
     """
     if max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE]).message) == 1:
         return
-    key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
+    key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + packed_job
     if context.writer.get(context.tables.meta, key) is None:
         context.writer.put(context.tables.meta, key, b"")
 
@@ -113,13 +113,13 @@ def needs_old_ticks(context: ApplyContext, schedule: int) -> bool:
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
-def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def caught_up(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Undoes `keep_ticks`, and deletes the job's saved tick number.
 
     Call when the job waits for a future tick, or leaves its schedule.
     """
-    context.writer.delete(context.tables.meta, meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key)
-    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
+    context.writer.delete(context.tables.meta, meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + packed_job)
+    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_TICK_NUMBER))
 
 
 def max_ticks_to_run(settings: command_pb2.Profile) -> int:
@@ -144,24 +144,24 @@ def _never_after_pause(profile: Profile) -> bool:
     return profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE
 
 
-def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+def _was_paused(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int) -> bool:
     """Whether the job's occurrence of that tick was missed in its last pause."""
-    pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
+    pause = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
     if pause is None:
         return False
     paused_ms, resumed_ms = keys.unpack_pair(pause[: rows.PAUSE.size])
-    due_ms = profile.due_ms(keys.unpack_id(job_key), tick_ms)
+    due_ms = profile.due_ms(keys.unpack_id(packed_job), tick_ms)
     # A tick that was due during the pause but is still on time does not count. The batch path of firing runs such a
     # tick without checking for a pause, and both paths must give the same result.
     is_on_time = context.level >= levels.LEVEL_3 and not is_missed(due_ms, context.now_ms)
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 
-def saved_tick_number(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
+def saved_tick_number(context: ApplyContext, timetable: Timetable, packed_job: bytes, tick_ms: int) -> int | None:
     """Returns the tick's number as saved when the job was paused, if the tick table has trimmed that tick since."""
     if timetable.is_interval or timetable.number(tick_ms) is not None:
         return None
-    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
+    value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_TICK_NUMBER))
     if value is None:
         return None
     number = keys.unpack_id(value)

@@ -10,11 +10,11 @@ from raftsched.store.jobs import job_table
 from raftsched.v1 import event_pb2
 
 
-def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def complete(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     """Completes the job, and returns its new row. The job must be neither in the due index nor awaiting ticks."""
     context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
-    catch_up.caught_up(context, job_key, job_row)
+    catch_up.caught_up(context, packed_job, job_row)
     job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)
-    job_table.put(context.writer, job_key, job_row)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
+    job_table.put(context.writer, packed_job, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, packed_job, job_row)
     return job_row

@@ -54,11 +54,11 @@ def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
     seen, roots = set(join_keys), []
     found = [*seen]
     while found:
-        if upstreams := _upstreams(context, job_key := found.pop()):
+        if upstreams := _upstreams(context, packed_job := found.pop()):
             found += set(upstreams) - seen
             seen.update(upstreams)
         else:
-            roots.append(job_key)
+            roots.append(packed_job)
     schedules = {job_row[rows.JOB_SCHEDULE] for _, job_row in job_table.get_many(context.writer, sorted(roots))}
     schedules.discard(rows.NO_SCHEDULE)
     if len(schedules) > 1:
@@ -66,11 +66,11 @@ def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
             _keep_all(context, schedule_key)
 
 
-def note_downstreams(context: ApplyContext, schedule_key: bytes, job_key: bytes) -> None:
+def note_downstreams(context: ApplyContext, schedule_key: bytes, packed_job: bytes) -> None:
     """Widens the lookback of the job's new or former schedule if a join below the job may have another root."""
     if context.level < levels.LEVEL_4 or not context.graph.has_edges or schedule_key == rows.NO_SCHEDULE:
         return
-    below = [job_key]
+    below = [packed_job]
     edges = (key for one in below for key, kind in with_prefix(context.writer, context.tables.edges, one) if not kind)
     for edge in edges:
         below.append(edge[keys.ID_BYTES :])
@@ -80,8 +80,8 @@ def note_downstreams(context: ApplyContext, schedule_key: bytes, job_key: bytes)
         _keep_all(context, schedule_key)
 
 
-def _upstreams(context: ApplyContext, job_key: bytes) -> list[bytes]:
-    value = context.writer.get(context.tables.waits, job_key)
+def _upstreams(context: ApplyContext, packed_job: bytes) -> list[bytes]:
+    value = context.writer.get(context.tables.waits, packed_job)
     return id_columns.split_ids(Wait.unpack(value).upstreams) if value is not None else []
 
 
@@ -96,23 +96,23 @@ def pin(context: ApplyContext, schedule: Schedule, time_ms: int) -> bool:
     return context.level >= levels.LEVEL_4 and not schedule.every_ms and context.ticks.pin(schedule.id, time_ms)
 
 
-def pin_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def pin_now(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Pins the time up to which the job's ticks are due."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        pin(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), _due_until_ms(context, job_key, job_row))
+        pin(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), _due_until_ms(context, packed_job, job_row))
 
 
-def pin_past(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
+def pin_past(context: ApplyContext, schedule: Schedule, packed_job: bytes, job_row: bytes) -> None:
     """Pins the job's start and both ends of its last pause, which have no pins if an earlier level stored them."""
     pin(context, schedule, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
-    pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
+    pause = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
     for time_ms in rows.PAUSE.unpack_from(pause) if pause else ():
         if 0 < time_ms <= context.now_ms:
-            jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(keys.unpack_id(job_key))
+            jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(keys.unpack_id(packed_job))
             pin(context, schedule, time_ms - jitter_ms)
 
 
-def deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes, reason: int) -> bytes:
+def deferred_skip(context: ApplyContext, schedule: Schedule, packed_job: bytes, job_row: bytes, reason: int) -> bytes:
     """Pins the time at which a job is cancelled, and returns its DEFERRED_SKIP, or b"" if it needs none.
 
     A DEFERRED_SKIP is the time range of the job's due ticks beyond the tick table's end. These ticks can be recorded as
@@ -121,15 +121,15 @@ def deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, job
     The caller stores the result in `awaiting_ticks`. While it is there, the job counts as a user of the schedule, so
     that the leader extends the table.
     """
-    handled_ms, until_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), _due_until_ms(context, job_key, job_row)
+    handled_ms, until_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), _due_until_ms(context, packed_job, job_row)
     if until_ms // SECOND_MS <= handled_ms // SECOND_MS or not pin(context, schedule, until_ms):
         return b""
     # The scan at the rise to level 4 may not have reached this job yet, and passes over cancelled jobs.
-    pin_past(context, schedule, job_key, job_row)
+    pin_past(context, schedule, packed_job, job_row)
     return rows.DEFERRED_SKIP.pack(max(handled_ms, context.ticks.last(schedule.id)), until_ms, reason)
 
 
-def record_deferred_skip(context: ApplyContext, schedule: Schedule, job_key: bytes, value: bytes) -> None:
+def record_deferred_skip(context: ApplyContext, schedule: Schedule, packed_job: bytes, value: bytes) -> None:
     """Records the ticks of a DEFERRED_SKIP, if the table has them by now."""
     after_ms, until_ms, reason = rows.DEFERRED_SKIP.unpack(value)
     # The clock may have been set back since the cancel.
@@ -137,19 +137,21 @@ def record_deferred_skip(context: ApplyContext, schedule: Schedule, job_key: byt
     if context.ticks.may_lack(schedule.id, until_ms):
         return
     skipped.record_between(
-        context, job_key, job_table.get_all(context.writer, [job_key])[0], reason, after_ms, until_ms
+        context, packed_job, job_table.get_all(context.writer, [packed_job])[0], reason, after_ms, until_ms
     )
-    drop_deferred_skip(context, keys.pack_small_id(schedule.id), job_key)
+    drop_deferred_skip(context, keys.pack_small_id(schedule.id), packed_job)
 
 
-def drop_deferred_skip(context: ApplyContext, schedule_key: bytes, job_key: bytes) -> None:
+def drop_deferred_skip(context: ApplyContext, schedule_key: bytes, packed_job: bytes) -> None:
     """Deletes the job's DEFERRED_SKIP, if it has one, and ends its use of the schedule."""
-    if context.writer.get(context.tables.awaiting_ticks, schedule_key + job_key):
-        context.writer.delete(context.tables.awaiting_ticks, schedule_key + job_key)
+    if context.writer.get(context.tables.awaiting_ticks, schedule_key + packed_job):
+        context.writer.delete(context.tables.awaiting_ticks, schedule_key + packed_job)
         context.ticks.use(context.catalog.schedule(schedule_key), -1)
 
 
-def record_omitted(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int, jitter_ms: int) -> None:
+def record_omitted(
+    context: ApplyContext, timetable: Timetable, packed_job: bytes, tick_ms: int, jitter_ms: int
+) -> None:
     """Records the omitted ticks, if any, that a job passes when it moves from `tick_ms` to the next stored tick.
 
     Catch-up usually skips such ticks together with `tick_ms`. It does not if the job was given a longer lookback after
@@ -159,8 +161,10 @@ def record_omitted(context: ApplyContext, timetable: Timetable, job_key: bytes, 
         return
     if count := timetable.omitted(tick_ms, next_ms):
         first_ms, last_ms, number = tick_ms + SECOND_MS, next_ms - SECOND_MS, timetable.newest_number(tick_ms) + 1
-        skipped.record_passed(context, timetable, job_key, first_ms, last_ms, count, number=number, jitter_ms=jitter_ms)
+        skipped.record_passed(
+            context, timetable, packed_job, first_ms, last_ms, count, number=number, jitter_ms=jitter_ms
+        )
 
 
-def _due_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    return context.now_ms - context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(keys.unpack_id(job_key))
+def _due_until_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) -> int:
+    return context.now_ms - context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(keys.unpack_id(packed_job))

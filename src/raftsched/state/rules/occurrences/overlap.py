@@ -50,7 +50,7 @@ class Start:
 
 def start(
     context: ApplyContext,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     scheduled_for_ms: int,
     cause: int,
@@ -69,101 +69,105 @@ def start(
     if profile is not None:
         context.catalog.keep_profile(profile)
     if not ignore_overlap:
-        if is_refused(context, job_key, job_row):
+        if is_refused(context, packed_job, job_row):
             reason = execution_pb2.SKIP_REASON_OVERLAP
-            skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
+            skipped.record_one(context, packed_job, job_row, reason, scheduled_for_ms, is_tick=not cause)
             return Start(None, queued=False, skipped=True, job_row=job_row)
-        if settings.overlap == _QUEUE and _must_wait(context, job_key, job_row):
-            place = overlap_queue.add(context, job_key, scheduled_for_ms, cause, profile, payload)
-            start_deadline.watch_queued(context, settings, job_key, place, scheduled_for_ms, cause)
+        if settings.overlap == _QUEUE and _must_wait(context, packed_job, job_row):
+            place = overlap_queue.add(context, packed_job, scheduled_for_ms, cause, profile, payload)
+            start_deadline.watch_queued(context, settings, packed_job, place, scheduled_for_ms, cause)
             return Start(None, queued=True, skipped=False, job_row=job_row)
-        if settings.overlap == _REPLACE and _replace(context, job_key):
+        if settings.overlap == _REPLACE and _replace(context, packed_job):
             # Cancelling the executions may have changed the job's row.
-            job_row = job_table.get_all(context.writer, [job_key])[0]
-    execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
+            job_row = job_table.get_all(context.writer, [packed_job])[0]
+    execution_key, job_row = _spawn(context, settings, packed_job, job_row, scheduled_for_ms, cause, profile, payload)
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
 
 
-def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the policy would skip an occurrence now, for too many unfinished executions or a full queue."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    inherited = len(predecessor_runs.inherited_executions(context, job_key))
+    inherited = len(predecessor_runs.inherited_executions(context, packed_job))
     if settings.overlap == _SKIP:
-        return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
+        return (
+            inherited > 0 or packed_job in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
+        )
     if settings.overlap == _ALLOW and settings.overlap_limit:
         capacity = settings.overlap_limit - inherited
-        return capacity <= 0 or unfinished.count_reaches(context, job_key, capacity)
+        return capacity <= 0 or unfinished.count_reaches(context, packed_job, capacity)
     if settings.overlap == _QUEUE:
-        return overlap_queue.length_reaches(context, job_key, settings.overlap_limit)
+        return overlap_queue.length_reaches(context, packed_job, settings.overlap_limit)
     return False
 
 
-def would_interfere(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def would_interfere(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the policy would skip or queue an occurrence now, or cancel an execution for it."""
     policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).overlap
-    return is_refused(context, job_key, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, job_key))
+    return is_refused(context, packed_job, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, packed_job))
 
 
-def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
+def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
     """Starts the first occurrence of the job's overlap queue, unless the job is paused or has an unfinished execution.
 
     Queued occurrences that have missed their start deadline are recorded as skipped, and the next is tried.
     """
-    if _is_busy(context, job_key):
+    if _is_busy(context, packed_job):
         return
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_BLOCKED_PAUSED, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    while (first := overlap_queue.of_job(context, job_key, 1)) and not completed_pause.is_paused(context, job_key):
+    while (first := overlap_queue.of_job(context, packed_job, 1)) and not completed_pause.is_paused(
+        context, packed_job
+    ):
         (occurrence,) = first
-        overlap_queue.remove(context, job_key, occurrence.place)
+        overlap_queue.remove(context, packed_job, occurrence.place)
         if start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
-            start_deadline.record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+            start_deadline.record(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
         execution_key, _ = _spawn(
             context,
             settings,
-            job_key,
+            packed_job,
             job_row,
             occurrence.scheduled_for_ms,
             occurrence.cause,
             occurrence.profile,
             occurrence.payload,
         )
-        _notify_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
+        _notify_instance(context, packed_job, occurrence, keys.unpack_id(execution_key))
         return
 
 
-def resume_completed(context: ApplyContext, job_key: bytes) -> bool:
+def resume_completed(context: ApplyContext, packed_job: bytes) -> bool:
     """Resumes a paused COMPLETED job and its overlap queue. Returns whether the job was paused."""
-    if was_paused := completed_pause.resume(context, job_key):
-        start_next_queued(context, job_key)
+    if was_paused := completed_pause.resume(context, packed_job):
+        start_next_queued(context, packed_job)
     return was_paused
 
 
-def skip_queued(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+def skip_queued(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
     """Empties the job's overlap queue, and records each occurrence as skipped for this reason."""
-    for occurrence in overlap_queue.of_job(context, job_key):
-        overlap_queue.remove(context, job_key, occurrence.place)
+    for occurrence in overlap_queue.of_job(context, packed_job):
+        overlap_queue.remove(context, packed_job, occurrence.place)
         is_tick = not occurrence.cause
-        skipped.record_one(context, job_key, job_row, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
-        _notify_instance(context, job_key, occurrence, 0)
+        skipped.record_one(context, packed_job, job_row, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
+        _notify_instance(context, packed_job, occurrence, 0)
 
 
 def _notify_instance(
-    context: ApplyContext, job_key: bytes, occurrence: overlap_queue.QueuedOccurrence, execution: int
+    context: ApplyContext, packed_job: bytes, occurrence: overlap_queue.QueuedOccurrence, execution: int
 ) -> None:
     """Reports to a dependent job's instance that its occurrence has left the queue.
 
     `execution` is 0 if it was skipped.
     """
     if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
-        job = keys.unpack_id(job_key)
+        job = keys.unpack_id(packed_job)
         context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
 
 
-def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
+def policy_changed(context: ApplyContext, packed_job: bytes, before: bytes, job_row: bytes) -> None:
     """Rebuilds the list of the job's unfinished executions (executions/unfinished.py) for its new overlap policy.
 
     Call when the job gets another profile. `before` and `job_row` are its old and new rows. Unless the new policy is
@@ -171,14 +175,14 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
-    found, has_more = unfinished.in_flight(context, job_key, before) if matters else ([], False)
+    found, has_more = unfinished.in_flight(context, packed_job, before) if matters else ([], False)
     if has_more:
-        unfinished.require_history_search(context, job_key)
-    for execution_key in unfinished.of_job(context, job_key):
-        unfinished.remove(context, job_key, execution_key)
-    unfinished.untrack(context, job_key)
+        unfinished.require_history_search(context, packed_job)
+    for execution_key in unfinished.of_job(context, packed_job):
+        unfinished.remove(context, packed_job, execution_key)
+    unfinished.untrack(context, packed_job)
     if settings.overlap != _QUEUE:
-        skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
+        skip_queued(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED)
     if not matters:
         return
     if settings.tracks_unfinished:
@@ -190,9 +194,9 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
         known = all(execution_key == job_row[rows.JOB_LAST_EXECUTION] for execution_key, _ in found)
         found = [] if known else found
     for execution_key, _ in found:
-        unfinished.add(context, job_key, execution_key)
+        unfinished.add(context, packed_job, execution_key)
     if not known:
-        unfinished.track(context, job_key)
+        unfinished.track(context, packed_job)
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
@@ -208,32 +212,32 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
         return
     jobs: dict[bytes, None] = {}
     for execution_key, execution_row in ended.items:
-        job_key = execution_row[rows.EXECUTION_JOB]
-        if execution_row[rows.EXECUTION_PROFILE] in tracking or job_key in tracked:
-            unfinished.remove(context, job_key, execution_key)
-            jobs[job_key] = None
-    for job_key in jobs:
-        if not unfinished.of_job(context, job_key, 1):
-            unfinished.untrack(context, job_key)
-            start_next_queued(context, job_key)
+        packed_job = execution_row[rows.EXECUTION_JOB]
+        if execution_row[rows.EXECUTION_PROFILE] in tracking or packed_job in tracked:
+            unfinished.remove(context, packed_job, execution_key)
+            jobs[packed_job] = None
+    for packed_job in jobs:
+        if not unfinished.of_job(context, packed_job, 1):
+            unfinished.untrack(context, packed_job)
+            start_next_queued(context, packed_job)
 
 
-def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _must_wait(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether a new occurrence must be queued behind unfinished executions or queued occurrences.
 
     Pausing a job also stops its predecessors' overlap queues, and these run first after the resume. An occurrence of a
     paused job therefore waits behind them too, even if nothing is running.
     """
     earlier = (
-        predecessor_runs.linked_predecessors(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
+        predecessor_runs.linked_predecessors(context, packed_job) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
     )
-    return _is_busy(context, job_key) or any(
-        overlap_queue.length_reaches(context, key, 1) for key in (job_key, *dict(earlier))
+    return _is_busy(context, packed_job) or any(
+        overlap_queue.length_reaches(context, key, 1) for key in (packed_job, *dict(earlier))
     )
 
 
-def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
-    return bool(unfinished.of_job(context, job_key, 1) or predecessor_runs.inherited_executions(context, job_key))
+def _is_busy(context: ApplyContext, packed_job: bytes) -> bool:
+    return bool(unfinished.of_job(context, packed_job, 1) or predecessor_runs.inherited_executions(context, packed_job))
 
 
 def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
@@ -243,13 +247,13 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
     return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
 
 
-def _replace(context: ApplyContext, job_key: bytes) -> bool:
+def _replace(context: ApplyContext, packed_job: bytes) -> bool:
     """Cancels the unfinished executions of the job and its predecessors; returns whether there were any."""
     # The predecessors' queues are emptied first, or cancelling an execution would start their next occurrence.
-    for earlier in predecessor_runs.linked_predecessors(context, job_key):
+    for earlier in predecessor_runs.linked_predecessors(context, packed_job):
         skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
-    execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
-    execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited_executions(context, job_key)]
+    execution_keys = unfinished.of_job(context, packed_job, REPLACE_AT_ONCE)
+    execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited_executions(context, packed_job)]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
@@ -259,7 +263,7 @@ def _replace(context: ApplyContext, job_key: bytes) -> bool:
 def _spawn(
     context: ApplyContext,
     settings: Profile,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     scheduled_for_ms: int,
     cause: int,
@@ -270,23 +274,23 @@ def _spawn(
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
     if profile is not None and context.level >= levels.LEVEL_3:
         profile = payload_types.at_start(context, job_row, cause, profile)
-    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, cause, profile=profile)
+    execution_key, job_row = spawn(context, packed_job, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
         set_own_payload(context, execution_key, payload)
-    if settings.tracks_unfinished or job_key in context.tracked:
-        unfinished.add(context, job_key, execution_key)
+    if settings.tracks_unfinished or packed_job in context.tracked:
+        unfinished.add(context, packed_job, execution_key)
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
-            unfinished.track(context, job_key)
+            unfinished.track(context, packed_job)
     elif was_unfinished:
         # The overlap policy SKIP normally checks only the job's newest execution. This occurrence started in spite of
         # the policy, so two executions are now unfinished. Both are added to the job's stored list of unfinished
         # executions, so that later checks see the older one too.
-        unfinished.track(context, job_key)
-        unfinished.add(context, job_key, before)
-        unfinished.add(context, job_key, execution_key)
+        unfinished.track(context, packed_job)
+        unfinished.add(context, packed_job, before)
+        unfinished.add(context, packed_job, execution_key)
     if cause not in _OF_SCHEDULE:
         context.writer.put(
-            context.tables.extras, keys.extra_out_of_order(job_key, scheduled_for_ms, execution_key), b""
+            context.tables.extras, keys.extra_out_of_order(packed_job, scheduled_for_ms, execution_key), b""
         )
     start_deadline.watch(context, settings, execution_key, scheduled_for_ms, cause)
     return execution_key, job_row

@@ -34,9 +34,9 @@ class QueuedOccurrence:
         return cls(place, scheduled_for_ms, cause & ~rows.OWN_PAYLOAD, own, payload)
 
 
-def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[QueuedOccurrence]:
+def of_job(context: ApplyContext, packed_job: bytes, limit: int | None = None) -> list[QueuedOccurrence]:
     """Returns up to `limit` of the job's queued occurrences, oldest first."""
-    prefix = keys.extra(job_key, keys.EXTRA_WAITING)
+    prefix = keys.extra(packed_job, keys.EXTRA_WAITING)
     found: list[QueuedOccurrence] = []
     cursor = context.writer.cursor(context.tables.extras)
     if cursor.set_range(prefix):
@@ -47,45 +47,47 @@ def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> l
     return found
 
 
-def length_reaches(context: ApplyContext, job_key: bytes, count: int) -> bool:
+def length_reaches(context: ApplyContext, packed_job: bytes, count: int) -> bool:
     """Whether at least `count` occurrences of the job are queued.
 
     Reads only keys, since values may contain payloads.
     """
-    return has_at_least(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
+    return has_at_least(context.writer, context.tables.extras, keys.extra(packed_job, keys.EXTRA_WAITING), count)
 
 
-def find(context: ApplyContext, job_key: bytes, place: int) -> QueuedOccurrence | None:
-    key = keys.extra_waiting(job_key, place)
+def find(context: ApplyContext, packed_job: bytes, place: int) -> QueuedOccurrence | None:
+    key = keys.extra_waiting(packed_job, place)
     value = context.writer.get(context.tables.extras, key)
     return QueuedOccurrence.unpack(key, value) if value is not None else None
 
 
 def add(
     context: ApplyContext,
-    job_key: bytes,
+    packed_job: bytes,
     scheduled_for_ms: int,
     cause: int,
     profile: bytes | None,
     payload: bytes | None,
 ) -> int:
     """Appends an occurrence to the queue, and returns its sequence number."""
-    end = keys.after_prefix(keys.extra(job_key, keys.EXTRA_WAITING)) or b""
+    end = keys.after_prefix(keys.extra(packed_job, keys.EXTRA_WAITING)) or b""
     cursor = context.writer.cursor(context.tables.extras)
     found = cursor.set_range(end)
     place = 1
-    if (cursor.prev() if found else cursor.last()) and cursor.key().startswith(keys.extra(job_key, keys.EXTRA_WAITING)):
+    if (cursor.prev() if found else cursor.last()) and cursor.key().startswith(
+        keys.extra(packed_job, keys.EXTRA_WAITING)
+    ):
         place = keys.unpack_id(cursor.key()[-keys.ID_BYTES :]) + 1
     if payload is not None:
         cause |= rows.OWN_PAYLOAD
     value = rows.WAITING.pack(scheduled_for_ms, cause, keys.unpack_small_id(profile) if profile is not None else 0)
     value += payload or b""
-    context.writer.put(context.tables.extras, keys.extra_waiting(job_key, place), value)
+    context.writer.put(context.tables.extras, keys.extra_waiting(packed_job, place), value)
     return place
 
 
-def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
-    context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
+def remove(context: ApplyContext, packed_job: bytes, place: int) -> None:
+    context.writer.delete(context.tables.extras, keys.extra_waiting(packed_job, place))
     context.catalog.marks.note_reference_dropped()
-    completed_pause.clear_if_idle(context, job_key)
-    operation_queue.wake_retirement(context, job_key)
+    completed_pause.clear_if_idle(context, packed_job)
+    operation_queue.wake_retirement(context, packed_job)

@@ -25,25 +25,25 @@ def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[
     return job_table.get_many(context.writer, found)
 
 
-def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
+def inherited_executions(context: ApplyContext, packed_job: bytes) -> list[unfinished.Execution]:
     """Returns the unfinished executions of the job's predecessors."""
-    if job_key not in context.successors:
+    if packed_job not in context.successors:
         return []
-    found = linked_predecessors(context, job_key)
+    found = linked_predecessors(context, packed_job)
     return [execution for key, job_row in found for execution in unfinished.in_flight(context, key, job_row)[0]]
 
 
-def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[bytes, bytes]]:
+def linked_predecessors(context: ApplyContext, packed_job: bytes) -> list[tuple[bytes, bytes]]:
     """Returns the keys and rows of the job's linked predecessors, oldest first."""
-    if job_key not in context.successors:
+    if packed_job not in context.successors:
         return []
-    return job_table.get_many(context.writer, predecessors.predecessors_of(context.writer, job_key))
+    return job_table.get_many(context.writer, predecessors.predecessors_of(context.writer, packed_job))
 
 
-def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:
+def has_stalled_queue(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether the job has queued occurrences that may be waiting for something other than the job's executions.
 
     They may wait for a linked predecessor's executions or, if the job is COMPLETED and was paused, for a resume.
     """
-    may_wait = job_key in context.successors or completed_pause.is_paused(context, job_key)
-    return may_wait and overlap_queue.length_reaches(context, job_key, 1)
+    may_wait = packed_job in context.successors or completed_pause.is_paused(context, packed_job)
+    return may_wait and overlap_queue.length_reaches(context, packed_job, 1)

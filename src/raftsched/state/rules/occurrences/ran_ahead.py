@@ -17,7 +17,7 @@ from raftsched.store.meta import rewind_rows
 KEPT_MS = 30 * DAY_MS
 
 
-def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: bytes | None) -> None:
+def note(context: ApplyContext, packed_job: bytes, tick_ms: int, execution_key: bytes | None) -> None:
     """Flags a tick as having fired. `execution_key` is None while the tick waits in the overlap queue.
 
     Also widens the time range in `context.rewind` that covers all flagged ticks, and that spares other ticks a lookup.
@@ -26,15 +26,15 @@ def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: byt
     rewind = context.rewind
     rewind.ran_from_ms = min(rewind.ran_from_ms or tick_ms, tick_ms)
     rewind.ran_until_ms = max(rewind.ran_until_ms, tick_ms)
-    context.writer.put(context.tables.meta, rewind_rows.ran_ahead(tick_ms, job_key), b"")
+    context.writer.put(context.tables.meta, rewind_rows.ran_ahead(tick_ms, packed_job), b"")
     if execution_key is not None:
-        context.writer.put(context.tables.extras, keys.extra_out_of_order(job_key, tick_ms, execution_key), b"")
+        context.writer.put(context.tables.extras, keys.extra_out_of_order(packed_job, tick_ms, execution_key), b"")
 
 
-def has_run(context: ApplyContext, job_key: bytes, tick_ms: int) -> bool:
+def has_run(context: ApplyContext, packed_job: bytes, tick_ms: int) -> bool:
     if not context.rewind.may_have_run(tick_ms):
         return False
-    return context.writer.get(context.tables.meta, rewind_rows.ran_ahead(tick_ms, job_key)) is not None
+    return context.writer.get(context.tables.meta, rewind_rows.ran_ahead(tick_ms, packed_job)) is not None
 
 
 def any_has_run(context: ApplyContext, tick_ms: int) -> bool:

@@ -13,26 +13,26 @@ from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
 
-def announce(context: ApplyContext, job_key: bytes, reason: int, count: int = 1) -> None:
+def announce(context: ApplyContext, packed_job: bytes, reason: int, count: int = 1) -> None:
     """Reports skipped occurrences to the change feed and the metrics."""
-    context.feed.skipped(job_key, reason)
-    event_counters.skipped(context, job_key, reason, count)
+    context.feed.skipped(packed_job, reason)
+    event_counters.skipped(context, packed_job, reason, count)
 
 
 def record(
-    context: ApplyContext, timetable: Timetable, job_key: bytes, reason: int, first_ms: int, last_ms: int, count: int
+    context: ApplyContext, timetable: Timetable, packed_job: bytes, reason: int, first_ms: int, last_ms: int, count: int
 ) -> None:
     """Records the job's `count` ticks from `first_ms` to `last_ms` as skipped.
 
     If a range with the same reason ends at the tick just before `first_ms`, that range is extended.
     """
-    announce(context, job_key, reason, count)
-    _notify_downstreams(context, job_key, first_ms, last_ms)
+    announce(context, packed_job, reason, count)
+    _notify_downstreams(context, packed_job, first_ms, last_ms)
     table = context.tables.skipped
-    key = job_key + keys.pack_id(first_ms)
+    key = packed_job + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
     found = cursor.set_range(key)
-    if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
+    if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == packed_job:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
         # The previous range is extended only if it ends at a tick that is still in the tick table. Any other end time
@@ -42,28 +42,28 @@ def record(
             and timetable.holds(last_before_ms)
             and timetable.after(last_before_ms) == first_ms
         )
-        if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
+        if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, packed_job):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
-    expiry.on_range_skipped(context, job_key, first_ms)
+    expiry.on_range_skipped(context, packed_job, first_ms)
 
 
-def _notify_downstreams(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
+def _notify_downstreams(context: ApplyContext, packed_job: bytes, first_ms: int, last_ms: int) -> None:
     if context.graph.has_edges and context.level >= levels.LEVEL_3:
-        context.graph.add_excluded(job_key, first_ms, last_ms)
+        context.graph.add_excluded(packed_job, first_ms, last_ms)
 
 
-def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
+def _scheduled_since_ms(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the time at which the job's current schedule took effect, or 0 if the schedule never changed.
 
     Ranges up to this time belong to an earlier schedule, and must not be extended.
     """
-    since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
+    since = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE))
     return keys.unpack_id(since) if since is not None else 0
 
 
 def record_one(
-    context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
+    context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
 ) -> None:
     """Records one occurrence as skipped.
 
@@ -71,20 +71,20 @@ def record_one(
     """
     if is_tick and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
-        record(context, timetable, job_key, reason, scheduled_for_ms, scheduled_for_ms, 1)
+        record(context, timetable, packed_job, reason, scheduled_for_ms, scheduled_for_ms, 1)
         return
-    key = job_key + keys.pack_id(scheduled_for_ms)
+    key = packed_job + keys.pack_id(scheduled_for_ms)
     # An existing range that starts at this time is kept, since it may cover more occurrences.
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
-        expiry.on_range_skipped(context, job_key, scheduled_for_ms)
-    announce(context, job_key, reason)
+        expiry.on_range_skipped(context, packed_job, scheduled_for_ms)
+    announce(context, packed_job, reason)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        _notify_downstreams(context, job_key, scheduled_for_ms, scheduled_for_ms)
+        _notify_downstreams(context, packed_job, scheduled_for_ms, scheduled_for_ms)
 
 
 def record_between(
-    context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, after_ms: int, until_ms: int
+    context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int, after_ms: int, until_ms: int
 ) -> None:
     """Records the job's ticks after `after_ms` and up to `until_ms` as skipped.
 
@@ -94,13 +94,13 @@ def record_between(
     first_ms = timetable.first_from(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), after_ms + 1)
     if first_ms is not None and first_ms <= until_ms:
         last_ms, _, more = timetable.latest(first_ms, until_ms)
-        record(context, timetable, job_key, reason, first_ms, last_ms, more + 1)
+        record(context, timetable, packed_job, reason, first_ms, last_ms, more + 1)
 
 
 def record_passed(
     context: ApplyContext,
     timetable: Timetable,
-    job_key: bytes,
+    packed_job: bytes,
     first_ms: int,
     last_ms: int,
     count: int,
@@ -113,7 +113,7 @@ def record_passed(
     `number` is the first tick's sequence number in the schedule. It is needed to count the ticks if the tick table no
     longer has that tick. `jitter_ms` is the job's offset from a tick to its due time, and may be negative.
     """
-    pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
+    pause = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
     paused_ms, resumed_ms = (
         (time_ms - jitter_ms for time_ms in keys.unpack_pair(pause[: rows.PAUSE.size])) if pause else (0, 0)
     )
@@ -126,7 +126,7 @@ def record_passed(
         if first_ms > until_ms or not count:
             continue
         if until_ms >= last_ms:
-            record(context, timetable, job_key, reason, first_ms, last_ms, count)
+            record(context, timetable, packed_job, reason, first_ms, last_ms, count)
             return
         latest_ms, _, missed = timetable.latest(first_ms, until_ms, number=number)
         following_ms = timetable.after(latest_ms)
@@ -134,7 +134,7 @@ def record_passed(
             # The boundary between this part and the next lies among ticks that the tick table no longer has. The parts
             # cannot be counted separately, so this whole part gets the reason of the next.
             continue
-        record(context, timetable, job_key, reason, first_ms, latest_ms, missed + 1)
+        record(context, timetable, packed_job, reason, first_ms, latest_ms, missed + 1)
         count -= missed + 1
         if following_ms is None:
             return

@@ -27,7 +27,7 @@ _DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
 
 def spawn(
     context: ApplyContext,
-    job_key: bytes,
+    packed_job: bytes,
     job_row: bytes,
     scheduled_for_ms: int,
     cause: int,
@@ -43,7 +43,7 @@ def spawn(
     execution_key = keys.pack_id(execution)
     profile = job_row[rows.JOB_PROFILE] if profile is None else profile
     head = (
-        job_key
+        packed_job
         + job_row[rows.JOB_LAST_EXECUTION]
         + keys.pack_id(scheduled_for_ms)
         + bytes((cause,))
@@ -52,47 +52,49 @@ def spawn(
         + keys.pack_id(context.now_ms)
     )
     context.executions.add(execution_key, head + _UNLEASED)
-    if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
+    if not cause and ran_ahead.has_run(context, packed_job, scheduled_for_ms):
         # The tick entered the overlap queue while the clock was ahead, and the clock has been rewound since.
         # ran_ahead.py has flagged the tick as fired, and must now index its execution.
-        ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
+        ran_ahead.note(context, packed_job, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
-    job_table.put(context.writer, job_key, job_row)
+    job_table.put(context.writer, packed_job, job_row)
     context.ready.add_each({execution: context.catalog.profile(profile)})
     return execution_key, job_row
 
 
 def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
-    """Creates an execution for each job whose dependencies are met, and returns (job key, execution id) pairs.
+    """Creates an execution for each job whose dependencies are met, and returns (packed job id, execution id) pairs.
 
-    `met` has each job's key, row and tick. The tick is 0 for a one-off.
+    `met` has each job's packed id, row and tick. The tick is 0 for a one-off.
     """
     if not met:
         return ()
     now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
-    job_keys: list[bytes] = []
+    packed_jobs: list[bytes] = []
     job_rows, execution_rows, index_keys, ranges = [], [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
-        ranges.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
-        execution_keys = id_columns.pack_id_range(first + len(job_keys), len(alike))
-        for execution_key, (job_key, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
+        ranges.append((context.catalog.profile(profile).lane, first + len(packed_jobs), len(alike)))
+        execution_keys = id_columns.pack_id_range(first + len(packed_jobs), len(alike))
+        for execution_key, (packed_job, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
             if tick_ms:
                 time = keys.pack_id(tick_ms)
                 job_rows.append(rows.changed_job(job_row, last_execution=execution_key))
             else:
                 time = now
                 job_rows.append(join((_JOB_FIRED, execution_key, now, job_row[rows.JOB_AFTER_SCHEDULED_FOR])))
-            job_keys.append(job_key)
+            packed_jobs.append(packed_job)
             previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
-            execution_rows.append(join((job_key, previous, time, _DEPENDENCY, payload_bytes, profile, now, _UNLEASED)))
-            index_keys.append(join((job_key, _OUT_OF_ORDER, time, execution_key)))
+            execution_rows.append(
+                join((packed_job, previous, time, _DEPENDENCY, payload_bytes, profile, now, _UNLEASED))
+            )
+            index_keys.append(join((packed_job, _OUT_OF_ORDER, time, execution_key)))
     context.state.executions += len(met)
     batch = ExecutionBatch.of_rows(id_columns.pack_id_range(first, len(met)), execution_rows)
     context.executions.append(batch)
-    job_table.put_heads(context.writer, job_keys, job_rows)
+    job_table.put_heads(context.writer, packed_jobs, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
     if context.level >= levels.LEVEL_4:
         context.ready.add(batch.ids, batch["profile"])
     else:
         context.ready.earlier.add_ranges(ranges)
-    return zip(job_keys, range(first, first + len(met)), strict=True)
+    return zip(packed_jobs, range(first, first + len(met)), strict=True)

@@ -62,19 +62,19 @@ def watch_again(context: ApplyContext, released: ExecutionBatch) -> None:
 
 
 def watch_queued(
-    context: ApplyContext, settings: Profile, job_key: bytes, place: int, scheduled_for_ms: int, cause: int
+    context: ApplyContext, settings: Profile, packed_job: bytes, place: int, scheduled_for_ms: int, cause: int
 ) -> None:
     """Sets a timer for the start deadline of a queued occurrence. `place` is its sequence number in the queue."""
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
-        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(job_key), place)
+        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(packed_job), place)
         context.writer.put(context.tables.deadlines, key, b"")
 
 
-def record(context: ApplyContext, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
+def record(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Records the occurrence as skipped because of its start deadline."""
     reason = execution_pb2.SKIP_REASON_START_DEADLINE
-    skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
+    skipped.record_one(context, packed_job, job_row, reason, scheduled_for_ms, is_tick=not cause)
 
 
 def without_expired(
@@ -111,9 +111,9 @@ def on_deadline(context: ApplyContext, deadline: bytes) -> None:
         skip(context, key, execution_row)
 
 
-def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
-    occurrence = overlap_queue.find(context, job_key, place)
-    job_row = job_table.get(context.writer, job_key)
+def _skip_queued(context: ApplyContext, packed_job: bytes, place: int) -> None:
+    occurrence = overlap_queue.find(context, packed_job, place)
+    job_row = job_table.get(context.writer, packed_job)
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -121,8 +121,8 @@ def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     # numbers are reused, so the deadline is checked again: this may be a later occurrence, whose deadline has not
     # passed.
     if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
-        overlap_queue.remove(context, job_key, place)
-        record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+        overlap_queue.remove(context, packed_job, place)
+        record(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
 
 
 def has_expired(context: ApplyContext, execution_row: bytes) -> bool:
@@ -135,12 +135,12 @@ def has_expired(context: ApplyContext, execution_row: bytes) -> bool:
 def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Cancels an execution that the caller has removed from the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
-    job_key = execution_row[rows.EXECUTION_JOB]
-    job_row = job_table.get(context.writer, job_key)
+    packed_job = execution_row[rows.EXECUTION_JOB]
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is not None:
         record(
             context,
-            job_key,
+            packed_job,
             job_row,
             keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
             rows.cause_of(execution_row),

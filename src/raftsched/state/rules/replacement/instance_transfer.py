@@ -25,29 +25,29 @@ _MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
 
-def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
+def has_unstarted(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether the job has an instance that an upstream's outcome has created, and that has not started."""
-    if (wait := _wait(context, job_key)) is None:
+    if (wait := _wait(context, packed_job)) is None:
         return False
     if wait.recurring:
-        return bool(unstarted(context, job_key))
-    return any(with_prefix(context.writer, context.tables.waits, job_key + keys.NO_INSTANCE))
+        return bool(unstarted(context, packed_job))
+    return any(with_prefix(context.writer, context.tables.waits, packed_job + keys.NO_INSTANCE))
 
 
-def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_job: bytes) -> None:
+def transfer_instances(context: ApplyContext, packed_job: bytes, successor: bytes, newest_job: bytes) -> None:
     """Notifies the successor of the upstream outcomes in the job's unstarted instances.
 
     The same apply may have replaced some upstreams earlier, and their successors may have finished ticks since. The old
     job has no edges to those, so the successor is notified of these outcomes too. The new upstreams are those with a
-    key above `newest_job`, the highest job key from before the apply's first change. The apply recorded that key when
-    it *suppressed* this job, that is, kept skipped or failed upstreams from starting it. `newest_job` is empty if the
-    job was not suppressed.
+    key above `newest_job`, the highest packed job id from before the apply's first change. The apply recorded that key
+    when it *suppressed* this job, that is, kept skipped or failed upstreams from starting it. `newest_job` is empty if
+    the job was not suppressed.
 
     If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
     may already have finished those ticks, so the successor would wait forever.
     """
     writer, tables = context.writer, context.tables
-    old, new = _wait(context, job_key), _wait(context, successor)
+    old, new = _wait(context, packed_job), _wait(context, successor)
     if old is None or not old.recurring:
         return
     counted = {retirement_flags.successor_of(writer, key): key for key in id_columns.split_ids(old.upstreams)}
@@ -61,16 +61,16 @@ def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, 
         if newest_job and key > newest_job and key != before
         for work in upstream_successors.past_outcomes(context, key, _MAX_NOTIFICATIONS // len(old_upstream_of))
     ]
-    for one in overlap_queue.of_job(context, job_key):
-        overlap_queue.remove(context, job_key, one.place)
-    _transfer_unstarted(context, job_key, successor, old_upstream_of, missed)
+    for one in overlap_queue.of_job(context, packed_job):
+        overlap_queue.remove(context, packed_job, one.place)
+    _transfer_unstarted(context, packed_job, successor, old_upstream_of, missed)
     for work in missed:
         instances.notify(context, successor, work)
 
 
 def _transfer_unstarted(
     context: ApplyContext,
-    job_key: bytes,
+    packed_job: bytes,
     successor: bytes,
     old_upstream_of: Mapping[bytes, bytes],
     missed: Sequence[Work],
@@ -89,14 +89,14 @@ def _transfer_unstarted(
         found.times_ms.update(work.instance for work in missed if keys.pack_id(work.job) == upstream)
         return found
 
-    job_row = job_table.get_all(context.writer, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [packed_job])[0]
     limit = _MAX_NOTIFICATIONS // len(old_upstream_of) if old_upstream_of else 0
-    for number, (time_ms, instance) in enumerate(unstarted(context, job_key).items()):
+    for number, (time_ms, instance) in enumerate(unstarted(context, packed_job).items()):
         if number >= limit:
-            skipped.record_one(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, time_ms, is_tick=False)
+            skipped.record_one(context, packed_job, job_row, execution_pb2.SKIP_REASON_UPDATED, time_ms, is_tick=False)
             continue
         for upstream, before in old_upstream_of.items():
-            value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
+            value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(time_ms) + before)
             outcome = Outcome.unpack(value) if value else None
             if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
                 # The upstream was replaced, and has no execution for this tick. It counts as skipped, unless it or its
@@ -108,6 +108,6 @@ def _transfer_unstarted(
                 instances.notify(context, successor, work, revived=instance.revived)
 
 
-def _wait(context: ApplyContext, job_key: bytes) -> Wait | None:
-    value = context.writer.get(context.tables.waits, job_key)
+def _wait(context: ApplyContext, packed_job: bytes) -> Wait | None:
+    value = context.writer.get(context.tables.waits, packed_job)
     return Wait.unpack(value) if value is not None else None

@@ -13,34 +13,36 @@ from raftsched.store.jobs import declared_keys, predecessors
 from raftsched.store.meta import meta_keys
 
 
-def link(context: ApplyContext, job_key: bytes, predecessor_keys: Iterable[bytes]) -> None:
+def link(context: ApplyContext, packed_job: bytes, predecessor_keys: Iterable[bytes]) -> None:
     """Links a new job to retiring predecessors.
 
     The link is made under every overlap policy, because a later update may change the policy.
     """
     if found := sorted(predecessor_keys):
         context.writer.put_same(
-            context.tables.declared, [declared_keys.successors_of(key) + job_key for key in found], b""
+            context.tables.declared, [declared_keys.successors_of(key) + packed_job for key in found], b""
         )
-        _save(context, job_key, sorted({*predecessors.predecessors_of(context.writer, job_key), *found}))
+        _save(context, packed_job, sorted({*predecessors.predecessors_of(context.writer, packed_job), *found}))
 
 
-def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
+def link_by_name(context: ApplyContext, namespace: str, name: str, packed_job: bytes) -> None:
     """Links a new job to the retiring jobs and workflow steps that had its name."""
-    link(context, job_key, map(keys.pack_id, predecessors.of_name(context.writer, namespace, name)))
+    link(context, packed_job, map(keys.pack_id, predecessors.of_name(context.writer, namespace, name)))
 
 
-def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
-    context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + job_key)
+def unlink(context: ApplyContext, predecessor: bytes, packed_job: bytes) -> None:
+    context.writer.delete(context.tables.declared, declared_keys.successors_of(predecessor) + packed_job)
     _save(
-        context, job_key, [key for key in predecessors.predecessors_of(context.writer, job_key) if key != predecessor]
+        context,
+        packed_job,
+        [key for key in predecessors.predecessors_of(context.writer, packed_job) if key != predecessor],
     )
 
 
-def _save(context: ApplyContext, job_key: bytes, predecessor_keys: list[bytes]) -> None:
+def _save(context: ApplyContext, packed_job: bytes, predecessor_keys: list[bytes]) -> None:
     if predecessor_keys:
-        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + job_key, b"".join(predecessor_keys))
-        context.successors.add(job_key)
+        context.writer.put(context.tables.meta, meta_keys.META_SUCCESSOR + packed_job, b"".join(predecessor_keys))
+        context.successors.add(packed_job)
     else:
-        context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + job_key)
-        context.successors.discard(job_key)
+        context.writer.delete(context.tables.meta, meta_keys.META_SUCCESSOR + packed_job)
+        context.successors.discard(packed_job)

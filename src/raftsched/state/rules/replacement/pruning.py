@@ -64,26 +64,26 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
     # Cancelling executions one by one is slow, but that order of writes is part of level 3's digest.
-    for group in [[*jobs]] if context.level >= levels.LEVEL_4 else ([job_key] for job_key in jobs):
-        for job_key in group:
+    for group in [[*jobs]] if context.level >= levels.LEVEL_4 else ([packed_job] for packed_job in jobs):
+        for packed_job in group:
             retired.set_flag(
-                context, job_key, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, job_key)
+                context, packed_job, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, packed_job)
             )
-            operation_queue.wake_retirement(context, job_key)
+            operation_queue.wake_retirement(context, packed_job)
             # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
-            if is_single or job_key in roots:
-                backfills.cancel_running(context, job_key)
-                overlap.skip_queued(context, job_key, jobs[job_key], _CANCELLED)
-        recurring = [job_key for job_key in group if retirement.is_recurring(jobs[job_key])]
-        _revoke_unstarted(context, [one for job_key in recurring for one in unstarted.get(job_key, ())])
-        for job_key in group:
-            job_row = jobs[job_key]
-            if is_single and _cancel_unstarted(context, job_key, job_row):
+            if is_single or packed_job in roots:
+                backfills.cancel_running(context, packed_job)
+                overlap.skip_queued(context, packed_job, jobs[packed_job], _CANCELLED)
+        recurring = [packed_job for packed_job in group if retirement.is_recurring(jobs[packed_job])]
+        _revoke_unstarted(context, [one for packed_job in recurring for one in unstarted.get(packed_job, ())])
+        for packed_job in group:
+            job_row = jobs[packed_job]
+            if is_single and _cancel_unstarted(context, packed_job, job_row):
                 continue
             if retirement.is_recurring(job_row):
-                schedule_end.end_schedule(context, job_key, job_row, _CANCELLED)
+                schedule_end.end_schedule(context, packed_job, job_row, _CANCELLED)
             else:
-                retirement.stop_one_off(context, declared, job_key, job_row)
+                retirement.stop_one_off(context, declared, packed_job, job_row)
     # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled. The
     # run then counts as begun.
     has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
@@ -104,8 +104,10 @@ def _unstarted_runs(
         return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) if recurs else 0
 
     waiting = {
-        job_key: [one for one in unfinished.in_flight(context, job_key, job_row)[0] if unfinished.is_unstarted(one[1])]
-        for job_key, job_row in roots.items()
+        packed_job: [
+            one for one in unfinished.in_flight(context, packed_job, job_row)[0] if unfinished.is_unstarted(one[1])
+        ]
+        for packed_job, job_row in roots.items()
     }
     runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
     begun = {
@@ -114,7 +116,9 @@ def _unstarted_runs(
         for execution_row in _history(context, job_row, min(runs))
         if not unfinished.is_unstarted(execution_row) or (not recurs and rows.cause_of(execution_row) == _REPLAY)
     }
-    dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
+    dropped = {
+        packed_job: [one for one in found if run_of(one[1]) not in begun] for packed_job, found in waiting.items()
+    }
     return dropped, not runs.isdisjoint(begun)
 
 
@@ -131,15 +135,15 @@ def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[b
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
 
 
-def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _cancel_unstarted(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Cancels the job's unstarted executions. If it has some, and no other unfinished execution, cancels the job too.
 
     Returns whether the job was cancelled.
     """
-    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+    executions, has_older = unfinished.in_flight(context, packed_job, job_row)
     all_unstarted = all(unfinished.is_unstarted(execution_row) for _, execution_row in executions)
     if executions and all_unstarted and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-        cancellation.cancel_unstarted(context, cancellation.CancellableJob(job_key, job_row, executions, has_older))
+        cancellation.cancel_unstarted(context, cancellation.CancellableJob(packed_job, job_row, executions, has_older))
         return True
     _revoke_unstarted(context, executions)
     return False

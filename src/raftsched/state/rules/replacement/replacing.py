@@ -34,7 +34,7 @@ class EndedSchedule:
     `job_row` is its row from before the replacement.
     """
 
-    job_key: bytes
+    packed_job: bytes
     job_row: bytes
     # The time up to which the job has processed its ticks, or 0 if successors have taken over its missed ticks.
     processed_ms: int
@@ -60,15 +60,15 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     newest_job = retirement_flags.newest_job_at_suppression(context.writer, keys.pack_id(declared.id))
     keeps_pace = _may_keep_pace(context, jobs, successor_of)
     context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
-    for job_key, job_row in jobs.items():
-        if retirement_flags.is_retired(context.writer, job_key):
+    for packed_job, job_row in jobs.items():
+        if retirement_flags.is_retired(context.writer, packed_job):
             continue
-        successor = successor_of.get(job_key)
+        successor = successor_of.get(packed_job)
         # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow.
         needs_link = context.level >= levels.LEVEL_4 or is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
-        retired.set_flag(context, job_key, retirement_flags.REPLACED, successor if successor and needs_link else b"")
+        retired.set_flag(context, packed_job, retirement_flags.REPLACED, successor if successor and needs_link else b"")
         if not retirement.is_recurring(job_row):
-            retirement.stop_one_off(context, declared, job_key, job_row)
+            retirement.stop_one_off(context, declared, packed_job, job_row)
             continue
         # A root's missed ticks go to its successor. New roots without a predecessor take those of the first old root,
         # so that all roots run the same ticks.
@@ -77,23 +77,23 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         else:
             takers = [key for key in new_roots if key == successor or key not in taken]
         if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
-            _transfer_queue(context, job_key, job_row, takers, successor)
-        ended.append(_end_recurring(context, job_key, job_row, takers, keeps_pace=keeps_pace))
+            _transfer_queue(context, packed_job, job_row, takers, successor)
+        ended.append(_end_recurring(context, packed_job, job_row, takers, keeps_pace=keeps_pace))
     if jobs:
         retirement.start_retirement(context, declared)
     earlier = [
         _jobs_by_step_name(context, declared, first)
         for first in retiring_ids(context.writer, declared_keys.key_of(declared))
     ]
-    for name, job_key in successors.items() if earlier else ():
-        overlap_links.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
+    for name, packed_job in successors.items() if earlier else ():
+        overlap_links.link(context, packed_job, [nodes[name] for nodes in earlier if name in nodes])
         # The links above match steps by step name. The new job's optional job name may have belonged to a step with
         # another step name, which must be linked too.
-        if job_name := rows.job_name(new_jobs[job_key]):
-            overlap_links.link_by_name(context, declared.namespace, job_name, job_key)
-    for job_key, job_row in jobs.items() if is_single else ():
+        if job_name := rows.job_name(new_jobs[packed_job]):
+            overlap_links.link_by_name(context, declared.namespace, job_name, packed_job)
+    for packed_job, job_row in jobs.items() if is_single else ():
         if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
-            instance_transfer.transfer_instances(context, job_key, keys.pack_id(created[0]), newest_job)
+            instance_transfer.transfer_instances(context, packed_job, keys.pack_id(created[0]), newest_job)
     return ended
 
 
@@ -108,16 +108,16 @@ def align_ended_schedules(context: ApplyContext, ended: Sequence[EndedSchedule])
     processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
     for one in ended:
         if 0 < one.processed_ms < processed_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-            skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.processed_ms, processed_ms)
+            skipped.record_between(context, one.packed_job, one.job_row, _UPDATED, one.processed_ms, processed_ms)
     return processed_ms
 
 
-def _row(context: ApplyContext, job_key: bytes) -> bytes:
-    return job_table.get_all(context.writer, [job_key])[0]
+def _row(context: ApplyContext, packed_job: bytes) -> bytes:
+    return job_table.get_all(context.writer, [packed_job])[0]
 
 
 def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
-    """Returns the job keys of the workflow `first` by step name. For a single job, the only step name is empty."""
+    """Returns the packed job ids of the workflow `first` by step name. A single job's only step name is empty."""
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
         return {b"": keys.pack_id(first)}
     return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
@@ -131,17 +131,17 @@ def _may_keep_pace(
     Otherwise the predecessors fire their missed ticks now. All old roots must be in such a catch-up and at the same
     tick, and each must have a successor with the same ticks.
     """
-    roots = {job_key: job_row for job_key, job_row in jobs.items() if retirement.is_recurring(job_row)}
+    roots = {packed_job: job_row for packed_job, job_row in jobs.items() if retirement.is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
-        context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
-        and (successor := successor_of.get(job_key)) is not None
-        and _can_take_ticks(context, job_key, job_row, _row(context, successor))
-        for job_key, job_row in roots.items()
+        context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED)) is not None
+        and (successor := successor_of.get(packed_job)) is not None
+        and _can_take_ticks(context, packed_job, job_row, _row(context, successor))
+        for packed_job, job_row in roots.items()
     )
 
 
 def _end_recurring(
-    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
+    context: ApplyContext, packed_job: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
 ) -> EndedSchedule:
     """Completes a recurring predecessor. First fires its due ticks, unless `keeps_pace` (see `_may_keep_pace`) is set.
 
@@ -150,24 +150,24 @@ def _end_recurring(
     """
     before = job_row
     if not keeps_pace:
-        job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
-    takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
+        job_row = schedule_end.fire_due_ticks(context, packed_job, job_row)
+    takers = [key for key in takers if _can_take_ticks(context, packed_job, job_row, _row(context, key))]
     if not takers:
-        return EndedSchedule(job_key, before, schedule_end.end_schedule(context, job_key, job_row, _UPDATED))
+        return EndedSchedule(packed_job, before, schedule_end.end_schedule(context, packed_job, job_row, _UPDATED))
     for taker in takers:
-        _transfer_missed_ticks(context, job_key, job_row, taker)
-    schedule_end.complete_now(context, job_key, job_row)
-    return EndedSchedule(job_key, before, 0, takers)
+        _transfer_missed_ticks(context, packed_job, job_row, taker)
+    schedule_end.complete_now(context, packed_job, job_row)
+    return EndedSchedule(packed_job, before, 0, takers)
 
 
 def _transfer_queue(
-    context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], successor: bytes | None
+    context: ApplyContext, packed_job: bytes, job_row: bytes, takers: Sequence[bytes], successor: bytes | None
 ) -> None:
     """Moves a paused predecessor's overlap queue to the paused `takers` (new roots) with the overlap policy QUEUE.
 
     The predecessor is never resumed, so occurrences that no taker accepts are recorded as skipped.
     """
-    waiting, passed = overlap_queue.of_job(context, job_key), set()
+    waiting, passed = overlap_queue.of_job(context, packed_job), set()
     for taker, taker_row in job_table.get_many(context.writer, takers if waiting else ()):
         settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
         if settings.overlap != job_pb2.OVERLAP_POLICY_QUEUE or taker_row[rows.JOB_STATE] != rows.JOB_PAUSED:
@@ -182,11 +182,11 @@ def _transfer_queue(
             start_deadline.watch_queued(context, settings, taker, place, one.scheduled_for_ms, one.cause)
             passed.add(one.place)
     for place in sorted(passed):
-        overlap_queue.remove(context, job_key, place)
-    overlap.skip_queued(context, job_key, job_row, _UPDATED)
+        overlap_queue.remove(context, packed_job, place)
+    overlap.skip_queued(context, packed_job, job_row, _UPDATED)
 
 
-def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker_row: bytes) -> bool:
+def _can_take_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, taker_row: bytes) -> bool:
     """Whether the old job has missed ticks, and the new job's schedule has exactly the same ticks."""
     tick_ms, next_ms = (keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) for row in (job_row, taker_row))
     if job_row[rows.JOB_SCHEDULE] != taker_row[rows.JOB_SCHEDULE] or tick_ms > context.now_ms:
@@ -195,14 +195,14 @@ def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker
         return False
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     if (
-        context.writer.get(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
+        context.writer.get(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(packed_job)))
         is not None
     ):
         return False
     return not schedule.every_ms or (next_ms - tick_ms) % schedule.every_ms == 0
 
 
-def _transfer_missed_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: bytes) -> None:
+def _transfer_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, taker: bytes) -> None:
     """Moves the new job back to the old job's first missed tick.
 
     The new job's catch-up policy then decides what runs.
@@ -216,11 +216,11 @@ def _transfer_missed_ticks(context: ApplyContext, job_key: bytes, job_row: bytes
     job_table.put(writer, taker, taker_row)
     catch_up.caught_up(context, taker, taker_row)
     if waits:
-        if (paced := writer.get(tables.extras, keys.extra(job_key, keys.EXTRA_PACED))) is not None:
+        if (paced := writer.get(tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))) is not None:
             writer.put(tables.extras, keys.extra(taker, keys.EXTRA_PACED), paced)
         due_entry.put(context, taker, taker_row)
     catch_up.keep_ticks(context, taker, taker_row)
     is_paused_alike = job_row[rows.JOB_STATE] == taker_row[rows.JOB_STATE]
     for kind in (keys.EXTRA_TICK_NUMBER, keys.EXTRA_PAUSE) if is_paused_alike else (keys.EXTRA_TICK_NUMBER,):
-        if (value := writer.get(tables.extras, keys.extra(job_key, kind))) is not None:
+        if (value := writer.get(tables.extras, keys.extra(packed_job, kind))) is not None:
             writer.put(tables.extras, keys.extra(taker, kind), value)

@@ -13,7 +13,7 @@ from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
-def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
+def set_flag(context: ApplyContext, packed_job: bytes, value: bytes, successor: bytes = b"") -> None:
     """Sets the job's flag to `value`.
 
     If the key of a successor (the job that replaces it) is given, links the two jobs in both directions.
@@ -22,32 +22,32 @@ def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: byt
     # deletion leaves stale links in the others.
     if successor and context.level >= levels.LEVEL_4 and job_table.get_definition(context.writer, successor) is None:
         successor = b""
-    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
+    context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
-        context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
+        context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), packed_job)
 
 
-def relink_around(context: ApplyContext, job_keys: Iterable[bytes]) -> None:
+def relink_around(context: ApplyContext, packed_jobs: Iterable[bytes]) -> None:
     """Removes jobs from their chains of successors. Call before the jobs are deleted.
 
     If A was replaced by B and B by C, deleting B links A to C, so A's last outcomes still reach the downstreams of C.
     """
     writer = context.writer
-    for job_key in job_keys:
-        predecessor = writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PREDECESSOR))
-        if predecessor is not None and retirement_flags.successor_of(writer, predecessor) == job_key:
+    for packed_job in packed_jobs:
+        predecessor = writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PREDECESSOR))
+        if predecessor is not None and retirement_flags.successor_of(writer, predecessor) == packed_job:
             set_flag(
                 context,
                 predecessor,
                 retirement_flags.flag_of(writer, predecessor),
-                retirement_flags.successor_of(writer, job_key),
+                retirement_flags.successor_of(writer, packed_job),
             )
 
 
-def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
+def refuse_new_work(context: ApplyContext, packed_job: bytes) -> None:
     """Raises JobStateForbids for a job that was replaced or pruned."""
-    if retirement_flags.is_retired(context.writer, job_key):
-        raise JobStateForbids("the job was replaced or pruned; apply it again", job=str(keys.unpack_id(job_key)))
+    if retirement_flags.is_retired(context.writer, packed_job):
+        raise JobStateForbids("the job was replaced or pruned; apply it again", job=str(keys.unpack_id(packed_job)))
 
 
 def clear_flag(context: ApplyContext, job: int) -> None:
@@ -55,8 +55,8 @@ def clear_flag(context: ApplyContext, job: int) -> None:
 
     That is either a suppressed downstream, or a pruned one-off that has fired and must not be created and run again.
     """
-    job_key = keys.pack_id(job)
-    if flag := retirement_flags.flag_of(context.writer, job_key):
-        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))
+    packed_job = keys.pack_id(job)
+    if flag := retirement_flags.flag_of(context.writer, packed_job):
+        context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT))
     if flag == retirement_flags.SUPPRESSED:
         context.graph.add(Work(WorkKind.EVALUATE, job))

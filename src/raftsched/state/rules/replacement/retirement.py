@@ -38,8 +38,8 @@ from raftsched.v1 import apply_pb2, execution_pb2, worker_pb2
 # The most items of the work queue that `end_pass` scans for work that concerns the retiring jobs. If there are more,
 # the retirement is queued again behind them.
 _MAX_WORK_SCANNED = 1_000
-# Reading this many items counts as one step of the work queue's budget for a log entry.
-_READS_PER_STEP = 4
+# Reading this many items counts as one unit of the work queue's budget for a log entry.
+_READS_PER_UNIT = 4
 # The states in which a dependent job may have instances to start. A job is UPSTREAM_FAILED once all its recurring
 # upstreams are cancelled, even if it still has such instances.
 WAITING_STATES = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
@@ -90,7 +90,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 
 def suspend_if_busy(
-    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes, job_row: bytes
 ) -> bool:
     """Suspends the retirement if the job has an unfinished execution or pending runs.
 
@@ -98,34 +98,34 @@ def suspend_if_busy(
     queues it again, unless the search of a long history has already done so.
     """
     if operation.search_at:
-        return _search_history(context, operation, job_key, job_row)
-    executions, has_older = unfinished.in_flight(context, job_key, job_row)
+        return _search_history(context, operation, packed_job, job_row)
+    executions, has_older = unfinished.in_flight(context, packed_job, job_row)
     if operation.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         # Unstarted executions of a root are ignored, except replays. The prune has already handled the replays that
         # existed then, so a person has requested this one since, and the retirement waits for it.
         executions = [
             one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
-    if executions or _has_pending_runs(context, job_key, job_row):
-        place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
+    if executions or _has_pending_runs(context, packed_job, job_row):
+        place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(packed_job)
         _suspend(context, operation, place)
         return True
     if not has_older or context.level < levels.LEVEL_4:
         return False
     operation.search_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
-    return _search_history(context, operation, job_key, job_row)
+    return _search_history(context, operation, packed_job, job_row)
 
 
 def _search_history(
-    context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes, job_row: bytes
+    context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes, job_row: bytes
 ) -> bool:
     """Searches the next part of the job's history, newest first. The result is that of `suspend_if_busy`.
 
     It also cancels the unstarted executions that were too old for the job's prune.
     """
     depends = context.catalog.profile(job_row[rows.JOB_PROFILE]).depends
-    is_pruned = retirement_flags.flag_of(context.writer, job_key) == retirement_flags.PRUNED
-    drops_unstarted = is_pruned and not (depends and workflows.workflow_of(context, job_key))
+    is_pruned = retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
+    drops_unstarted = is_pruned and not (depends and workflows.workflow_of(context, packed_job))
     for _ in range(unfinished.MAX_EXECUTIONS):
         execution_key = keys.pack_id(operation.search_at)
         # Retention removes an execution only if all older ones have finished, so a missing one ends the search.
@@ -165,38 +165,38 @@ def _suspend(context: ApplyContext, operation: command_pb2.WorkflowOperation, pl
     context.writer.put(context.tables.declared, place, operation_queue.key_of(operation))
 
 
-def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _has_pending_runs(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether a job without unfinished executions may still start one that the retirement must wait for.
 
     That is so if its overlap queue waits for a predecessor or a resume, or if it is suppressed while a bulk action
     works on its workflow. A replaced job, unlike a pruned job, also waits for its backfills, and for the runs that are
     stopped at a paused step.
     """
-    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
+    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, packed_job):
         return True
-    if job_row[rows.JOB_STATE] in WAITING_STATES and suppression.is_suppressed_by_bulk_action(context, job_key):
+    if job_row[rows.JOB_STATE] in WAITING_STATES and suppression.is_suppressed_by_bulk_action(context, packed_job):
         return True
-    if retirement_flags.flag_of(context.writer, job_key) != retirement_flags.REPLACED:
+    if retirement_flags.flag_of(context.writer, packed_job) != retirement_flags.REPLACED:
         return False
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
-        return bool(workflows.workflow_of(context, job_key)) and instance_transfer.has_unstarted(context, job_key)
-    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, job_key))
+        return bool(workflows.workflow_of(context, packed_job)) and instance_transfer.has_unstarted(context, packed_job)
+    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(running_backfills(context.writer, packed_job))
 
 
-def unblock_successors(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> None:
+def unblock_successors(context: ApplyContext, operation: command_pb2.WorkflowOperation, packed_job: bytes) -> None:
     """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
 
     The final pass, which cancels the job, also removes the links by which the successors' overlap policies count this
     job.
     """
-    for successor in predecessor_runs.linked_successors(context, job_key):
+    for successor in predecessor_runs.linked_successors(context, packed_job):
         if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
-            overlap_links.unlink(context, job_key, successor)
+            overlap_links.unlink(context, packed_job, successor)
         overlap.start_next_queued(context, successor)
 
 
 def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, work_key: bytes) -> int:
-    """Ends one pass of a retirement over its jobs, and returns the steps of the work queue's budget that it used.
+    """Ends one pass of a retirement over its jobs, and returns the units of the work queue's budget that it used.
 
     If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
     queued for another pass.
@@ -217,7 +217,7 @@ def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, wo
         context.graph.done(work_key)
         operation_queue.enqueue(context, operation)
     operation_queue.save(context, operation)
-    return scanned // _READS_PER_STEP
+    return scanned // _READS_PER_UNIT
 
 
 def _begin_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
@@ -241,7 +241,7 @@ def is_recurring(job_row: bytes) -> bool:
     return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
 
 
-def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_key: bytes, job_row: bytes) -> None:
+def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, packed_job: bytes, job_row: bytes) -> None:
     """Keeps a retired job without a schedule from starting, by pausing it until the retirement cancels it.
 
     A workflow's steps with upstreams are not paused, because they must finish the runs that have begun.
@@ -249,10 +249,10 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     if state == rows.JOB_WAITING or (is_single and pausing.is_pausable(context, job_row)):
-        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
+        pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job), note=_NOTE))
 
 
-def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
+def retiring_predecessors(context: ApplyContext, packed_job: bytes, job_row: bytes) -> dict[bytes, bytes]:
     """Returns the rows, by key, of the retiring jobs that had this job's name.
 
     The newest comes first, and callers must end the jobs in that order: ending an older job's execution first would
@@ -261,5 +261,5 @@ def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes)
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
+    found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(packed_job))
     return dict(sorted(job_table.get_many(context.writer, [*map(keys.pack_id, found)]), reverse=True))

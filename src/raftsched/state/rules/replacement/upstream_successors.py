@@ -22,22 +22,22 @@ from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState,
 _MAX_ANCESTORS = 1_000
 
 
-def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
+def unstarted(context: ApplyContext, packed_job: bytes) -> dict[int, Instance]:
     """Returns the unstarted instances of a recurring dependent job by scheduled time, oldest first."""
-    times_ms = {job_key + keys.pack_id(time_ms): time_ms for time_ms in live_times_ms(context, job_key)}
+    times_ms = {packed_job + keys.pack_id(time_ms): time_ms for time_ms in live_times_ms(context, packed_job)}
     found = context.writer.get_many(context.tables.waits, times_ms)
     return {times_ms[key]: one for key, value in found if (one := Instance.unpack(value)).is_unstarted}
 
 
-def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
+def past_outcomes(context: ApplyContext, packed_job: bytes, limit: int) -> list[Work]:
     """Returns the outcomes that a new recurring job has had so far, oldest tick first.
 
     Each is a Work item of the kind NOTIFY, which `instances.notify` can count in a downstream. Covers up to `limit`
     executions and up to `limit` skips.
     """
-    writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
+    writer, tables, job = context.writer, context.tables, keys.unpack_id(packed_job)
     ends: list[Work] = []
-    execution_key = job_table.get_all(writer, [job_key])[0][rows.JOB_LAST_EXECUTION]
+    execution_key = job_table.get_all(writer, [packed_job])[0][rows.JOB_LAST_EXECUTION]
     for _ in range(limit):
         if (execution_row := context.executions.get(execution_key)) is None:
             break
@@ -47,11 +47,11 @@ def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Wor
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     # Skips are included only for a dependent job. A job with its own schedule does not report a skipped tick as an
     # outcome; see dependencies/excluded_upstreams.py.
-    skips = with_prefix(writer, tables.skipped, job_key) if writer.get(tables.waits, job_key) else ()
+    skips = with_prefix(writer, tables.skipped, packed_job) if writer.get(tables.waits, packed_job) else ()
     for key, _ in islice(skips, limit):
         ends.append(Work(WorkKind.NOTIFY, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
     for work in ends:
-        if value := writer.get(tables.waits, job_key + keys.pack_id(work.instance)):
+        if value := writer.get(tables.waits, packed_job + keys.pack_id(work.instance)):
             instance = Instance.unpack(value)
             work.opens_ms = instance.opens_ms
             if instance.state == InstanceState.UNMET:
@@ -70,14 +70,14 @@ class PendingTicks:
         return time_ms in self.times_ms or time_ms >= self.from_ms
 
 
-def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
+def pending_ticks(context: ApplyContext, packed_job: bytes) -> PendingTicks:
     """Returns the ticks for which the job may still report an outcome.
 
     These are the ticks that are running, queued or yet to fire in the job, its transitive upstreams, or the jobs that
     any of these has replaced.
     """
     writer, tables, found = context.writer, context.tables, PendingTicks()
-    waiting, seen = [job_key], {job_key}
+    waiting, seen = [packed_job], {packed_job}
     while waiting and len(seen) <= _MAX_ANCESTORS:
         key = waiting.pop()
         earlier = writer.get(tables.extras, keys.extra(key, keys.EXTRA_PREDECESSOR))
@@ -88,21 +88,21 @@ def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
     return found
 
 
-def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> list[bytes]:
+def _add_ticks(context: ApplyContext, packed_job: bytes, found: PendingTicks) -> list[bytes]:
     """Adds the job's pending ticks to `found`. Returns the upstreams that may bring it further ticks."""
-    job_row = job_table.get(context.writer, job_key)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return []
-    executions, _ = unfinished.in_flight(context, job_key, job_row)
+    executions, _ = unfinished.in_flight(context, packed_job, job_row)
     found.times_ms.update(
         rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) for _, execution_row in executions
     )
-    found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key))
+    found.times_ms.update(one.scheduled_for_ms for one in overlap_queue.of_job(context, packed_job))
     # The steps of a replaced workflow still finish its runs. Any other retired job starts nothing new.
-    if retirement_flags.is_retired(context.writer, job_key) and not workflows.workflow_of(context, job_key):
+    if retirement_flags.is_retired(context.writer, packed_job) and not workflows.workflow_of(context, packed_job):
         return []
-    if (wait := context.writer.get(context.tables.waits, job_key)) is not None:
-        found.times_ms.update(unstarted(context, job_key))
+    if (wait := context.writer.get(context.tables.waits, packed_job)) is not None:
+        found.times_ms.update(unstarted(context, packed_job))
         return list(upstreams_of(wait))
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
         found.from_ms = min(found.from_ms, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))

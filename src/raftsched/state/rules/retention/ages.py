@@ -77,7 +77,7 @@ def skips_since_ms(context: ApplyContext, defaults: Defaults, job_row: bytes, cu
     return since_ms
 
 
-def is_scheduled_upstream(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def is_scheduled_upstream(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job has a recurring schedule and downstreams, so that UPSTREAM_SKIPS_KEPT_MS applies to it."""
-    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
     return has_downstreams and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE

@@ -43,11 +43,11 @@ class _Examination:
         # The keys in `_rows` that have yet to be examined. They form a heap because `Gaps`, which links a job's history
         # across removed executions, must get the ids in ascending order.
         self._heap = sorted(execution_rows)
-        job_keys = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows.values()])
-        self._jobs = dict(job_table.get_many(context.writer, job_keys))
+        packed_jobs = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows.values()])
+        self._jobs = dict(job_table.get_many(context.writer, packed_jobs))
         # The jobs that had OLDER waiters, and those that had STEPPED_OVER flags, before this examination. Only for
         # these jobs does removing an execution have to clean up such rows.
-        jobs = [*map(keys.unpack_id, job_keys)]
+        jobs = [*map(keys.unpack_id, packed_jobs)]
         self._with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, jobs)
         self._with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, jobs)
         self._keepers = kept_children.keepers(context, sorted(jobs))
@@ -128,8 +128,8 @@ class _Examination:
             return True
         if self._readers.need(execution_key, execution_row):
             obstacle = self._readers.obstacle
-            for job_key, instance in obstacle.runs:
-                expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(job_key), keys.unpack_id(instance), execution)
+            for packed_job, instance in obstacle.runs:
+                expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(packed_job), keys.unpack_id(instance), execution)
             if not obstacle.runs:
                 self._check_later(Timing.AT, context.now_ms + obstacle.retry_ms, execution)
             return True
@@ -172,11 +172,11 @@ class _Examination:
         remove_executions(context, list(gone), list(gone.values()), sweeps=False)
         closed, to_check = {}, set()
         for execution_key, execution_row in gone.items():
-            job_row = self._jobs[job_key := execution_row[rows.EXECUTION_JOB]]
+            job_row = self._jobs[packed_job := execution_row[rows.EXECUTION_JOB]]
             if _takes_job(execution_key, job_row):
-                closed[job_key] = job_row
+                closed[packed_job] = job_row
             elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
-                to_check.add(keys.unpack_id(job_key))
+                to_check.add(keys.unpack_id(packed_job))
         remove_closed_jobs(context, closed, gone, sweeps=False)
         expiry.check_now(context, Check.JOBS, sorted(to_check))
 

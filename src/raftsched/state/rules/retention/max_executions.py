@@ -1,7 +1,7 @@
 """Finds the cutoff for a job that retains only its newest `max_executions` executions.
 
 The cutoff is the id of the oldest execution to keep. A job's executions form a linked list, so finding the cutoff means
-counting back from the newest. The count runs in bounded steps, and its result is stored with the job. It is repeated
+counting back from the newest. The count runs in bounded slices, and its result is stored with the job. It is repeated
 when `max_executions` changes, or when the job has since gained more than a quarter of `max_executions` in new
 executions. Up to a quarter more than `max_executions` are therefore kept.
 """
@@ -21,57 +21,57 @@ from raftsched.store import keys, rows
 _ROW = struct.Struct(">QQQII")
 
 
-def stored_cutoff(context: ApplyContext, job_key: bytes) -> int:
+def stored_cutoff(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the job's stored cutoff. 0 means that all executions are kept, or that no count has completed yet."""
-    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
+    value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 
 
-def cutoff_for(context: ApplyContext, job_key: bytes, keep: int) -> int:
+def cutoff_for(context: ApplyContext, packed_job: bytes, keep: int) -> int:
     """Like `stored_cutoff`, but returns 0 if the cutoff was counted for another `max_executions` than `keep`."""
-    cutoff, _, _, _, counted_for = _read(context, job_key)
+    cutoff, _, _, _, counted_for = _read(context, packed_job)
     return cutoff if counted_for == keep else 0
 
 
-def is_counting(context: ApplyContext, job_key: bytes) -> bool:
-    _, _, position, _, _ = _read(context, job_key)
+def is_counting(context: ApplyContext, packed_job: bytes) -> bool:
+    _, _, position, _, _ = _read(context, packed_job)
     return position != 0
 
 
-def _read(context: ApplyContext, job_key: bytes) -> tuple[int, ...]:
+def _read(context: ApplyContext, packed_job: bytes) -> tuple[int, ...]:
     """Returns the job's _ROW. A shorter row, from an older release, lacks `counted_for` and is ignored."""
-    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
+    value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
     return _ROW.unpack(value) if value is not None and len(value) == _ROW.size else (0,) * 5
 
 
 class CutoffFinder:
-    """Finds the cutoffs of jobs for one command, which may read at most `steps` executions in total."""
+    """Finds the cutoffs of jobs for one command, which may read at most `reads_left` executions in total."""
 
-    def __init__(self, context: ApplyContext, steps: int) -> None:
+    def __init__(self, context: ApplyContext, reads_left: int) -> None:
         self._context = context
-        self.steps = steps
-        # The cutoffs that this command has already found, by job key.
+        self.reads_left = reads_left
+        # The cutoffs that this command has already found, by packed job id.
         self._known: dict[bytes, int] = {}
 
     @property
     def is_spent(self) -> bool:
         """Whether the read budget is used up. The next command resumes the count."""
-        return self.steps <= 0
+        return self.reads_left <= 0
 
-    def of(self, job_key: bytes, newest: int, keep: int) -> int:
+    def of(self, packed_job: bytes, newest: int, keep: int) -> int:
         """Returns the id of the oldest execution to keep, or 0 to keep all.
 
         During a count, returns the previous cutoff. `newest` is the job's newest execution, and `keep` its
         `max_executions`.
         """
-        known = self._known.get(job_key)
+        known = self._known.get(packed_job)
         if known is None:
-            known = self._known[job_key] = self._find(job_key, newest, keep)
+            known = self._known[packed_job] = self._find(packed_job, newest, keep)
         return known
 
-    def _find(self, job_key: bytes, newest: int, keep: int) -> int:
-        key = keys.extra(job_key, keys.EXTRA_RETENTION)
-        cutoff, newest_seen, position, counted, counted_for = _read(self._context, job_key)
+    def _find(self, packed_job: bytes, newest: int, keep: int) -> int:
+        key = keys.extra(packed_job, keys.EXTRA_RETENTION)
+        cutoff, newest_seen, position, counted, counted_for = _read(self._context, packed_job)
         if self.is_spent:
             return int(cutoff)
         if counted_for != keep:
@@ -85,8 +85,8 @@ class CutoffFinder:
                     self._put(key, cutoff, newest, 0, counted + new, keep)
                 return int(cutoff)
             newest_seen, position, counted = newest, newest, 0
-        while position and counted < keep - 1 and self.steps > 0:
-            self.steps -= 1
+        while position and counted < keep - 1 and self.reads_left > 0:
+            self.reads_left -= 1
             position = self._before(position)
             counted += 1
         if position and counted < keep - 1:
@@ -99,9 +99,9 @@ class CutoffFinder:
         """Counts the job's executions after `newest_seen`. Returns None if they exceed `most` or the read budget."""
         count = 0
         while newest > newest_seen:
-            if count >= most or self.steps <= 0:
+            if count >= most or self.reads_left <= 0:
                 return None
-            self.steps -= 1
+            self.reads_left -= 1
             newest = self._before(newest)
             count += 1
         return count

@@ -1,4 +1,4 @@
-"""Puts everything that is stored into the expiry index, in bounded steps of Reclaim.
+"""Puts everything that is stored into the expiry index, in bounded slices of Reclaim.
 
 That is needed when the cluster reaches level 4, when the clock is set back, and when the default `max_executions`
 changes. The scan reads jobs, skipped ranges and sessions. Executions with the default retention age need no index rows:
@@ -55,12 +55,12 @@ def _save(context: ApplyContext, phase: int, start: bytes) -> None:
 
 def _index_jobs(context: ApplyContext, start: bytes, limit: int) -> list[int]:
     found, default = list(islice(job_table.scan(context.writer, start), limit)), expiry.default_max_executions(context)
-    for job_key, job_row in found:
+    for packed_job, job_row in found:
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
         may_die = job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED)
         if may_die or default or profile.retention_executions or profile.retention_age_ms:
-            expiry.on_retention_changed(context, job_key, job_row, of_age=profile.retention_age_ms > 0)
-    return [keys.unpack_id(job_key) for job_key, _ in found]
+            expiry.on_retention_changed(context, packed_job, job_row, of_age=profile.retention_age_ms > 0)
+    return [keys.unpack_id(packed_job) for packed_job, _ in found]
 
 
 def _index_table(context: ApplyContext, table: lmdb._Database, kind: Check, start: bytes, limit: int) -> list[int]:

@@ -58,18 +58,18 @@ def remove_executions(
         if execution_row[rows.EXECUTION_CAUSE] or (
             rewind.epoch and rewind.may_have_run(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR))
         ):
-            job_key, scheduled_for_ms = (
+            packed_job, scheduled_for_ms = (
                 execution_row[rows.EXECUTION_JOB],
                 keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
             )
             context.writer.delete(
-                context.tables.extras, keys.extra_out_of_order(job_key, scheduled_for_ms, execution_key)
+                context.tables.extras, keys.extra_out_of_order(packed_job, scheduled_for_ms, execution_key)
             )
 
 
-def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def remove_closed_job(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Like remove_closed_jobs, for one job."""
-    remove_closed_jobs(context, {job_key: job_row}, {})
+    remove_closed_jobs(context, {packed_job: job_row}, {})
 
 
 def remove_closed_jobs(
@@ -80,12 +80,12 @@ def remove_closed_jobs(
     `last_rows` has the rows of the executions that were just deleted, by key. The jobs' skip records stay until a
     later Reclaim finds that their job is gone.
     """
-    job_keys = sorted(jobs)
+    packed_jobs = sorted(jobs)
     # Most removed jobs are fired one-offs without a name, which forward no outcomes.
     links_steps = context.level >= levels.LEVEL_4
     linked = [
         key
-        for key in job_keys
+        for key in packed_jobs
         if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME
         or (links_steps and jobs[key][rows.JOB_STATE] != rows.JOB_FIRED)
     ]
@@ -93,56 +93,56 @@ def remove_closed_jobs(
     declarations.on_jobs_removed(context, jobs, last_rows)
     if sweeps:
         context.catalog.marks.note_reference_dropped()
-    job_table.delete(context.writer, job_keys)
-    expiry.on_jobs_removed(context, job_keys)
-    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
-    _remove_prefixed(context, context.tables.payloads, job_keys)
-    with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, job_keys)])
-    prefixes = [job_key + kind for job_key in map(keys.pack_id, with_extras) for kind in _EXTRAS]
+    job_table.delete(context.writer, packed_jobs)
+    expiry.on_jobs_removed(context, packed_jobs)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, map(jobs.__getitem__, packed_jobs))
+    _remove_prefixed(context, context.tables.payloads, packed_jobs)
+    with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, packed_jobs)])
+    prefixes = [packed_job + kind for packed_job in map(keys.pack_id, with_extras) for kind in _EXTRAS]
     _remove_prefixed(context, context.tables.extras, prefixes)
-    traces.forget(context, trace_rows.OF_JOB, job_keys)
+    traces.forget(context, trace_rows.OF_JOB, packed_jobs)
     if context.writer.has_rows(context.tables.families):
         _remove_prefixed(
-            context, context.tables.families, [families.SIGNAL + key + keys.pack_id(0) for key in job_keys]
+            context, context.tables.families, [families.SIGNAL + key + keys.pack_id(0) for key in packed_jobs]
         )
     if context.writer.has_rows(context.tables.backfills):
-        for job_key in job_keys:
-            if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
+        for packed_job in packed_jobs:
+            if backfills.forget_some(context, packed_job, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
                 # The remaining backfills are deleted by later commands, through the same kind of timer that continues a
                 # large DeleteJob.
-                rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
+                rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(packed_job))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
-    for job_key in job_keys:
-        job_row = jobs[job_key]
+    for packed_job in packed_jobs:
+        job_row = jobs[packed_job]
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            free_name(context, job_key, job_row)
+            free_name(context, packed_job, job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
-            outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], job_key)
+            outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], packed_job)
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
-            expiry.drop_job_check(context, job_key, job_row, cancelled_ms)
+            expiry.drop_job_check(context, packed_job, job_row, cancelled_ms)
             context.writer.delete(
-                context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(job_key))
+                context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(packed_job))
             )
-    for job_key in sorted(context.cancelling.intersection(job_keys)):
-        forget_cancelling(context, job_key)
-    for job_key in job_keys:
-        work_queue.removed(context, job_key)
+    for packed_job in sorted(context.cancelling.intersection(packed_jobs)):
+        forget_cancelling(context, packed_job)
+    for packed_job in packed_jobs:
+        work_queue.removed(context, packed_job)
 
 
-def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
+def forget_cancelling(context: ApplyContext, packed_job: bytes) -> None:
     """Clears the flag by which a cancelled job's executions are cancelled when they come up for a lease.
 
     Call when the job has no execution left that could be leased.
     """
-    if job_key in context.cancelling:
-        context.writer.delete(context.tables.meta, meta_keys.META_CANCELLING + job_key)
-        context.cancelling.discard(job_key)
+    if packed_job in context.cancelling:
+        context.writer.delete(context.tables.meta, meta_keys.META_CANCELLING + packed_job)
+        context.cancelling.discard(packed_job)
 
 
-def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def free_name(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    job_names.free(context.writer, namespace, rows.job_name(job_row), job_key)
+    job_names.free(context.writer, namespace, rows.job_name(job_row), packed_job)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:

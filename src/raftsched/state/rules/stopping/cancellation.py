@@ -35,24 +35,24 @@ class CancellableJob(NamedTuple):
     `has_older` is true if the search for those executions reached its limit, so that older ones may be unfinished too.
     """
 
-    job_key: bytes
+    packed_job: bytes
     job_row: bytes
     in_flight: list[unfinished.Execution]
     has_older: bool
 
 
-def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> CancellableJob | None:
+def find_cancellable(context: ApplyContext, packed_job: bytes, job_row: bytes) -> CancellableJob | None:
     """Returns the job with its unfinished executions; None if it is cancelled or has nothing left to run."""
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    in_flight, has_older = unfinished.in_flight(context, job_key, job_row)
+    in_flight, has_older = unfinished.in_flight(context, packed_job, job_row)
     # Only a search of the whole history can show that nothing is left.
     may_have_older = has_older and context.level >= levels.LEVEL_4
-    has_work = in_flight or may_have_older or predecessor_runs.has_stalled_queue(context, job_key)
+    has_work = in_flight or may_have_older or predecessor_runs.has_stalled_queue(context, packed_job)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
-    if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
+    if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, packed_job)):
         return None
-    return CancellableJob(job_key, job_row, in_flight, has_older)
+    return CancellableJob(packed_job, job_row, in_flight, has_older)
 
 
 def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Container[bytes] = ()) -> None:
@@ -63,67 +63,67 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Contai
     their workers are asked to stop.
     """
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
-    overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    overlap.skip_queued(context, job.packed_job, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.in_flight:
         if execution_key in revoked:
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
         else:
             cancel_execution(context, execution_key, execution_row)
     if job.has_older:
-        cancel_older(context, job.job_key)
-    set_cancelled(context, job.job_key, job.job_row)
+        cancel_older(context, job.packed_job)
+    set_cancelled(context, job.packed_job, job.job_row)
 
 
-def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Sets a job's state to CANCELLED and notifies its downstreams. The caller has already handled its executions."""
-    number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
+    number, job = keys.unpack_id(packed_job), rows.JobRow.unpack(job_row)
     _stop_waiting(context, number, job_row, job)
     # Retention deletes a cancelled job when it deletes the execution that the job's row refers to. The row must
     # therefore refer to an execution that still exists.
-    newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
+    newest = gaps.newest_left(context, packed_job, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
-    job_table.put(context.writer, job_key, value)
-    context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
+    job_table.put(context.writer, packed_job, value)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, packed_job, job_row)
     context.state.jobs_cancelled += 1
     if not job.last_execution and (siblings := families.range_of(context.writer, number)):
         families.add_counts(context.writer, siblings, failed=1)
     if not job.last_execution and context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
-        places.leave(context, [job_key])
+        places.leave(context, [packed_job])
     expiry.wake(context, number)
     if newest == keys.NO_EXECUTION and context.level >= levels.LEVEL_4:
-        expiry.check_job_at_age(context, job_key, job_row, context.now_ms)
+        expiry.check_job_at_age(context, packed_job, job_row, context.now_ms)
     elif newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     if context.level >= levels.LEVEL_3:
-        backfills.cancel_running(context, job_key)
-    work_queue.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    operation_queue.wake_retirement(context, job_key)
+        backfills.cancel_running(context, packed_job)
+    work_queue.cancelled(context, packed_job, job_row[rows.JOB_LAST_EXECUTION])
+    operation_queue.wake_retirement(context, packed_job)
 
 
-def cancel_older(context: ApplyContext, job_key: bytes) -> None:
+def cancel_older(context: ApplyContext, packed_job: bytes) -> None:
     """Leaves the executions that the cancel's bounded search did not reach to later commands (cancelled_backlog.py)."""
-    cancel_when_leased(context, job_key)
+    cancel_when_leased(context, packed_job)
     if context.level >= levels.LEVEL_4:
-        set_timer(context, keys.unpack_id(job_key))
+        set_timer(context, keys.unpack_id(packed_job))
 
 
 def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: int = 0) -> None:
-    """Schedules the next step of cancelling the job's older executions.
+    """Schedules the next slice of cancelling the job's older executions.
 
-    `position` says where that step resumes; see CANCELLATION in store/keys.py.
+    `position` says where that slice resumes; see CANCELLATION in store/keys.py.
     """
     timer_key = keys.deadline(keys.CANCELLATION, context.now_ms + delay_ms, job)
     context.writer.put(context.tables.deadlines, timer_key, position)
 
 
-def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
+def cancel_when_leased(context: ApplyContext, packed_job: bytes) -> None:
     """Flags the job so that the Lease command cancels its executions instead of granting them.
 
     This reaches the executions that were too old for the cancel's search. `forget_cancelling` (retention/removal.py)
     clears the flag.
     """
-    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
-    context.cancelling.add(job_key)
+    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + packed_job, b"")
+    context.cancelling.add(packed_job)
 
 
 def cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
@@ -151,15 +151,15 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
 
 def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
     """Stops the job from waiting for its next occurrence, and records occurrences already due as skipped."""
-    job_key = keys.pack_id(number)
+    packed_job = keys.pack_id(number)
     # Pruning or replacing a one-off job pauses it only so that it cannot fire before this cancel. Its occurrence is
     # therefore recorded as cancelled, not as paused.
-    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
+    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, packed_job)
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     tick_number, is_awaiting_ticks = None, False
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-        deferred = outages.deferred_skip(context, schedule, job_key, job_row, reason)
+        deferred = outages.deferred_skip(context, schedule, packed_job, job_row, reason)
         if not deferred:
             context.ticks.use(schedule, -1)
         # The row in `awaiting_ticks` is deleted whatever the job's state, because a paused job can be awaiting ticks
@@ -170,16 +170,18 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         if deferred:
             context.writer.put(context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number), deferred)
         timetable = context.ticks.timetable(schedule)
-        tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
-        catch_up.caught_up(context, job_key, job_row)
+        tick_number = catch_up.saved_tick_number(context, timetable, packed_job, job.scheduled_for_ms)
+        catch_up.caught_up(context, packed_job, job_row)
     if job.state == rows.JOB_WAITING:
-        due_entry.remove(context, job_key, job_row)
+        due_entry.remove(context, packed_job, job_row)
     elif job.state != rows.JOB_PAUSED and not is_awaiting_ticks:
         return
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if is_awaiting_ticks:
         if context.level >= levels.LEVEL_3:
-            skipped.record_between(context, job_key, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms)
+            skipped.record_between(
+                context, packed_job, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms
+            )
         return
     if job.scheduled_for_ms + jitter_ms > context.now_ms:
         return
@@ -187,8 +189,8 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if not job.schedule:
         skip = rows.SkippedRow(reason, count, last_ms)
         context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
-        expiry.on_range_skipped(context, job_key, last_ms)
-        skipped.announce(context, job_key, reason)
+        expiry.on_range_skipped(context, packed_job, last_ms)
+        skipped.announce(context, packed_job, reason)
         return
     last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)
-    skipped.record(context, timetable, job_key, reason, job.scheduled_for_ms, last_ms, 1 + missed)
+    skipped.record(context, timetable, packed_job, reason, job.scheduled_for_ms, last_ms, 1 + missed)

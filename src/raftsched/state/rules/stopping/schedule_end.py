@@ -18,58 +18,58 @@ from raftsched.v1 import event_pb2, execution_pb2
 FIRE_AT_ONCE = 200
 
 
-def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
+def end_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> int:
     """Completes a recurring job, and records its due ticks as skipped for `reason`.
 
     Returns the time up to which the job has run or skipped its ticks.
     """
-    skip_due_ticks(context, job_key, job_row, reason)
-    processed_ms = processed_until_ms(context, job_key, job_row)
-    complete_now(context, job_key, job_row)
+    skip_due_ticks(context, packed_job, job_row, reason)
+    processed_ms = processed_until_ms(context, packed_job, job_row)
+    complete_now(context, packed_job, job_row)
     return processed_ms
 
 
-def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def complete_now(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Removes a recurring job from its schedule, and sets it to COMPLETED."""
-    leave_schedule(context, job_key, job_row)
-    job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    leave_schedule(context, packed_job, job_row)
+    job_table.put(context.writer, packed_job, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-        context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, packed_job, job_row)
 
 
-def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+def fire_due_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     """Fires up to FIRE_AT_ONCE ticks that are due, and returns the job's new row.
 
     That includes past ticks that would otherwise still wait for their jitter offset or for `catch_up_interval`.
     """
     for _ in range(FIRE_AT_ONCE):
-        if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
+        if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, packed_job, job_row):
             break
-        due_entry.remove(context, job_key, job_row)
-        fire_singly.fire_job(context, job_key)
-        job_row = job_table.get_all(context.writer, [job_key])[0]
+        due_entry.remove(context, packed_job, job_row)
+        fire_singly.fire_job(context, packed_job)
+        job_row = job_table.get_all(context.writer, [packed_job])[0]
     return job_row
 
 
-def skip_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+def skip_due_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
     """Records the job's past ticks that have not fired as skipped, for `reason`, or as PAUSED if the job is paused."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
         reason = execution_pb2.SKIP_REASON_PAUSED
-    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
+    awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(packed_job))
     is_awaiting_ticks = context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None
     if (
         job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         and not is_awaiting_ticks
         and _is_tick_reached(context, job_row)
     ):
-        _record_passed(context, job_key, job_row, reason)
+        _record_passed(context, packed_job, job_row, reason)
     elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
         processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        skipped.record_between(context, job_key, job_row, reason, processed_ms, context.now_ms)
+        skipped.record_between(context, packed_job, job_row, reason, processed_ms, context.now_ms)
 
 
-def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
+def _is_due(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(packed_job))
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
 
 
@@ -77,24 +77,24 @@ def _is_tick_reached(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+def _record_passed(context: ApplyContext, packed_job: bytes, job_row: bytes, reason: int) -> None:
     first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
-    number = catch_up.saved_tick_number(context, timetable, job_key, first_ms)
+    number = catch_up.saved_tick_number(context, timetable, packed_job, first_ms)
     last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
-    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
+    skipped.record(context, timetable, packed_job, reason, first_ms, last_ms, missed + 1)
 
 
-def leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def leave_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Detaches the job from its old schedule: removes it from the due index, or from the jobs awaiting ticks."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_entry.remove(context, job_key, job_row)
+        due_entry.remove(context, packed_job, job_row)
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(job_key)))
-    catch_up.caught_up(context, job_key, job_row)
+    context.writer.delete(context.tables.awaiting_ticks, keys.awaiting_ticks(schedule.id, keys.unpack_id(packed_job)))
+    catch_up.caught_up(context, packed_job, job_row)
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.use(schedule, -1)

@@ -30,9 +30,9 @@ def run_of(node: Node, execution: int) -> tuple[int, ...]:
 
 def visible(node: Node) -> list[object]:
     found: list[object] = [node.table("skipped"), [key[:17] for key, _ in node.table("extras")]]
-    for job_key, job_row in node.table("jobs"):
+    for packed_job, job_row in node.table("jobs"):
         found.append(rows.changed_job(job_row, last_execution=keys.NO_EXECUTION))
-        found += [replace(row, previous=0, token=0) for row in node.executions_of(keys.unpack_id(job_key))]
+        found += [replace(row, previous=0, token=0) for row in node.executions_of(keys.unpack_id(packed_job))]
     for key, value in node.table("waits"):
         if len(key) == keys.ID_BYTES or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
             found.append((key, value))
@@ -105,7 +105,7 @@ def test_two_ticks_that_end_together_each_start_a_run(node: Node) -> None:
 def test_a_restart_amid_split_blocks_changes_nothing(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 2)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 2)
     graphs = Graph(node)
     last = [graphs.create(DIAMOND, overlap=overlap)[-1] for overlap in OVERLAPS * 4]
     node.fire()

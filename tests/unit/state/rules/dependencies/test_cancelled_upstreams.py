@@ -189,7 +189,7 @@ def test_a_completed_upstream_counts_as_gone_once_it_is_deleted(world: Graph) ->
 def test_many_downstreams_are_notified_in_bounded_steps_on_every_replica(
     world: Graph, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 4)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 4)
     goes, stays = recurring(world), recurring(world)
     joins = [world.create([[]], outside={0: [goes, stays]}, rules={0: ALL_DONE})[0] for _ in range(20)]
     tick = next_minute(world)

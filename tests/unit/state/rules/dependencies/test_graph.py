@@ -146,7 +146,7 @@ def test_two_failed_upstreams_must_both_be_replayed(world: Graph) -> None:
 
 def test_a_new_job_does_not_count_a_known_outcome_twice(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     """The job is created while the upstream's other downstreams are still being notified."""
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 10)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 10)
     (other,) = world.node.create(due_ms=world.node.now_ms + 60_000)
     top, *_ = world.create([[], *([[0]] * 100)])
     world.finish(top)
@@ -161,7 +161,7 @@ def test_a_new_job_does_not_count_a_known_outcome_twice(world: Graph, monkeypatc
 
 
 def test_a_queued_older_outcome_does_not_override_a_newer_one(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 5)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 5)
     top, *_ = world.create([[], *([[0]] * 200)])
     dead = world.finish(top, fail=True)
     world.node.do(replay(dead))
@@ -253,7 +253,7 @@ def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
 
 
 def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 100)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 100)
     top, *below = world.create([[], *([[0]] * 1_500)])
     world.finish(top)
     assert world.work() == 1
@@ -282,7 +282,7 @@ def test_a_failure_goes_down_a_chain_of_10_000_in_bounded_steps(world: Graph) ->
         world.node.tick()
         written.append(world.node.machine.dirty_ops - before)
     assert len(written) >= 9
-    assert max(written) <= 6 * work_queue.MAX_STEPS
+    assert max(written) <= 6 * work_queue.MAX_UNITS
     assert {world.state(job) for job in jobs[1:]} == {UPSTREAM_FAILED}
     assert {row.state for row in (world.node.job(job) for job in jobs[1:])} == {UPSTREAM_FAILED}
     world.node.do(replay(1))
@@ -336,7 +336,7 @@ def test_replicas_agree_after_deletions_and_restarts(world: Graph, tmp_path_fact
 
 def test_a_large_workflow_is_forgotten_in_bounded_steps(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
     jobs = world.create([[], *([[0]] * 49)], names=[f"n{number}" for number in range(50)])
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 10)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 10)
     world.node.batch(*(command_pb2.DeleteJob(job=job) for job in jobs))
     assert world.work() > 1
     assert world.drain() > 5
@@ -451,7 +451,7 @@ def test_a_node_that_restarts_while_a_graph_is_deleted_agrees_with_the_others(
     world: Graph, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cached flag `has_edges` must agree with the store after every entry."""
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 1)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 1)
     node = world.node
     first, another = node.create(2)
     (waits,) = world.create([[]], outside={0: [first]})

@@ -66,8 +66,8 @@ def aside(world: Graph, job: int) -> int:
 
     Also verifies the stored count and the ASIDE and LATE lists.
     """
-    job_key, table = keys.pack_id(job), dict(world.node.table("waits"))
-    own = {key[keys.ID_BYTES :]: value for key, value in table.items() if key.startswith(job_key)}
+    packed_job, table = keys.pack_id(job), dict(world.node.table("waits"))
+    own = {key[keys.ID_BYTES :]: value for key, value in table.items() if key.startswith(packed_job)}
     counted = Kept.unpack(own.pop(keys.LAST_ID, Kept().pack())).count
     found = {at: Instance.unpack(value) for at, value in own.items() if len(at) == keys.ID_BYTES and any(at)}
     listed = {
@@ -204,15 +204,15 @@ def test_a_replacement_finds_old_unstarted_instances_without_reading_the_others(
     dead = outage(world, [], root)
     replay(world, dead[:1])
     world.finish(root)
-    context, job_key = world.node.machine._context, keys.pack_id(last)
-    assert len(kept_instances.live_times_ms(context, job_key)) == BOUND + 1
-    assert list(upstream_successors.unstarted(context, job_key)) == [world.node.execution(dead[0]).scheduled_for_ms]
+    context, packed_job = world.node.machine._context, keys.pack_id(last)
+    assert len(kept_instances.live_times_ms(context, packed_job)) == BOUND + 1
+    assert list(upstream_successors.unstarted(context, packed_job)) == [world.node.execution(dead[0]).scheduled_for_ms]
 
 
 @pytest.fixture
 def _small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(instances, "INSTANCES_AT_ONCE", 2)
-    monkeypatch.setattr(work_queue, "MAX_STEPS", 2)
+    monkeypatch.setattr(work_queue, "MAX_UNITS", 2)
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", TICKS)
 
 

@@ -267,7 +267,7 @@ def test_a_replay_never_replaces_newer_arguments(node: Node) -> None:
     node.refused(errors.IllegalTransition, one)
     asked = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS).SerializeToString()
     bulk = node.want(BulkActionCreated, command_pb2.CreateBulkAction(action=asked, key="r", fingerprint=bytes(16)))
-    node.do(command_pb2.BulkStep(action=bulk.action, items=[1, 2]))
+    node.do(command_pb2.BulkSlice(action=bulk.action, items=[1, 2]))
     assert (drain(node), len(node.table("dead_letters"))) == ([b"new"], 2)
 
 
@@ -281,7 +281,7 @@ def test_of_several_replays_the_newest_runs(node: Node, is_bulk: bool, is_behind
     if is_bulk:
         asked = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS).SerializeToString()
         node.want(BulkActionCreated, command_pb2.CreateBulkAction(action=asked, key="r", fingerprint=bytes(16)))
-        node.do(command_pb2.BulkStep(action=1, items=[1, 2, 3]))
+        node.do(command_pb2.BulkSlice(action=1, items=[1, 2, 3]))
     else:
         node.want(Replayed, command_pb2.ReplayDeadLetters(executions=b"".join(map(keys.pack_id, (1, 2, 3, 1)))))
     if running:

@@ -11,7 +11,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.queues import queue_history
 from raftsched.state.results import Done
 from raftsched.store.queues import history_rows
-from raftsched.store.queues.history_rows import STEP_MS, Figures, step_of
+from raftsched.store.queues.history_rows import BUCKET_MS, Figures, bucket_of
 from tests.unit.state.support.machines import QUEUE, Node, replayed
 
 WAITED = Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20)
@@ -24,7 +24,7 @@ def history(node: Node, queue: str = QUEUE) -> list[Figures]:
 def timings(node: Node, batch: int, queues: int = 1) -> command_pb2.RecordTimings:
     names = [QUEUE, *(f"q{number}" for number in range(1, queues))]
     figures = [WAITED.pack()] * queues
-    return command_pb2.RecordTimings(batch=batch, step_ms=step_of(node.now_ms), queues=names, figures=figures)
+    return command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_of(node.now_ms), queues=names, figures=figures)
 
 
 def test_every_replica_counts_each_outcome_once(node: Node, tmp_path: Path) -> None:
@@ -32,7 +32,7 @@ def test_every_replica_counts_each_outcome_once(node: Node, tmp_path: Path) -> N
     for _ in range(2):
         node.ack(leased.token, leased.executions[:3])
         node.fail(leased.token, leased.executions[3:4])
-    node.advance(2 * STEP_MS)
+    node.advance(2 * BUCKET_MS)
     node.ack(leased.token, leased.executions[4:])
     node.machine.commit()
     node.reopen()
@@ -58,14 +58,14 @@ def test_a_second_copy_of_timings_adds_nothing(node: Node) -> None:
 def test_malformed_timings_write_nothing(node: Node) -> None:
     node.refused(InvalidField, command_pb2.RecordTimings(queues=["a"], figures=[b"short"]))
     node.refused(InvalidField, timings(node, 1, queues=501))
-    node.want(Done, command_pb2.RecordTimings(step_ms=node.now_ms + STEP_MS, queues=["a"], figures=[WAITED.pack()]))
+    node.want(Done, command_pb2.RecordTimings(bucket_ms=node.now_ms + BUCKET_MS, queues=["a"], figures=[WAITED.pack()]))
     assert node.table("queue_history") == []
 
 
 def test_time_steps_are_deleted_after_a_day(node: Node) -> None:
-    steps = DAY_MS // STEP_MS + 1
+    steps = DAY_MS // BUCKET_MS + 1
     for batch in range(2 * steps):
-        node.advance(STEP_MS)
+        node.advance(BUCKET_MS)
         node.want(Done, timings(node, batch))
     assert history(node) == [WAITED] * steps
     assert len(node.table("queue_history")) == 2 * steps
@@ -74,7 +74,7 @@ def test_time_steps_are_deleted_after_a_day(node: Node) -> None:
 def test_a_full_table_evicts_its_oldest_time_steps(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_rows, "MAX_ROWS", 30)
     for batch in range(6):
-        node.advance(STEP_MS)
+        node.advance(BUCKET_MS)
         node.want(Done, timings(node, batch, queues=9))
     assert (len(node.table("queue_history")), history(node)) == (30, [WAITED] * 3)
 

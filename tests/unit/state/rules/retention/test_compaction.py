@@ -14,7 +14,7 @@ def run_timers(node: Node, for_ms: int) -> int:
     while (due_ms := node.machine.next_deadline_ms()) is not None and due_ms <= end_ms:
         node.now_ms, ticks = max(node.now_ms, due_ms), ticks + 1
         node.tick()
-        assert ticks <= 1 + for_ms // compaction.STEP_MS
+        assert ticks <= 1 + for_ms // compaction.SLICE_MS
     return ticks
 
 
@@ -38,7 +38,7 @@ def test_a_long_pointer_log_does_not_outlast_its_backlog(node: Node, monkeypatch
     leased = node.run(node.open_session(ttl_ms=60 * MINUTE_MS), pointers.FEWEST_ENTRIES)
     node.ack(leased.token, leased.executions)
     assert node.table("pointer_log")
-    run_timers(node, compaction.CHECKPOINT_MS + compaction.STEP_MS)
+    run_timers(node, compaction.CHECKPOINT_MS + compaction.SLICE_MS)
     assert (node.table("pointer_log"), len(node.table("execution_blocks"))) == ([], 1)
     assert not run_timers(node, MINUTE_MS)
 
@@ -48,7 +48,7 @@ def test_the_blocks_of_a_backlog_are_compacted_rarely_but_even_if_it_never_drain
     node.fire(limit=3_000)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     node.lease(session, limit=600)
-    assert run_timers(node, compaction.STEP_MS) == 1
+    assert run_timers(node, compaction.SLICE_MS) == 1
     node.lease(session, limit=600)
     assert node.table("block_references")
     assert run_timers(node, compaction.CHECKPOINT_MS - 1) == 0

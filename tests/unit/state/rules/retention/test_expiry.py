@@ -88,11 +88,11 @@ class Trial:
         """Returns the executions that may be removed, and those that must be."""
         node, context = self.node, self.node.machine._context
         may, must, stored = set(), set(), node.table("executions")
-        for job_key, job_row in node.table("jobs"):
+        for packed_job, job_row in node.table("jobs"):
             profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
             age_ms = profile.retention_age_ms or self.defaults["age_ms"]
             keep = profile.retention_executions or self.defaults["executions"]
-            history = {key: row for key, row in stored if row[rows.EXECUTION_JOB] == job_key}
+            history = {key: row for key, row in stored if row[rows.EXECUTION_JOB] == packed_job}
             # The oldest execution that the count keeps. It is unknown, and 0, if the count meets a gap.
             cutoff = newest = job_row[rows.JOB_LAST_EXECUTION]
             for _ in range(keep - 1):

@@ -1,4 +1,4 @@
-"""Advances a backfill, which runs a job's past ticks on request, by one step each time its timer expires.
+"""Advances a backfill, which runs a job's past ticks on request, by one slice each time its timer expires.
 
 The timer is a row of the `deadlines` table, which the leader's periodic Tick command processes. A backfill has two
 phases. The first searches the job's history, and excludes the ticks that already have an execution. The second fires
@@ -20,7 +20,7 @@ from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2
 
-# The number of executions that one search step reads.
+# The number of executions that one search slice reads.
 SEARCH_AT_ONCE = 1_000
 # The shortest interval at which a backfill that must wait (see `_must_wait`) checks whether it can continue.
 WAIT_MS = 1_000
@@ -28,22 +28,22 @@ _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
-def step(context: ApplyContext, deadline: bytes) -> None:
-    """Runs one step of a backfill. `deadline` is the key of its row in the `deadlines` table."""
+def advance(context: ApplyContext, deadline: bytes) -> None:
+    """Runs one slice of a backfill. `deadline` is the key of its row in the `deadlines` table."""
     number = keys.unpack_deadline(deadline)[2]
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
     backfill = BackfillRow.unpack(value)
-    job_key = keys.pack_id(backfill.job)
-    job_row = job_table.get(context.writer, job_key)
+    packed_job = keys.pack_id(backfill.job)
+    job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         end(context, number, backfill, _CANCELLED)
     elif backfill.search:
-        _search(context, number, backfill, job_key)
+        _search(context, number, backfill, packed_job)
     else:
-        _fire(context, number, backfill, job_key, job_row)
+        _fire(context, number, backfill, packed_job, job_row)
 
 
-def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
+def _search(context: ApplyContext, number: int, backfill: BackfillRow, packed_job: bytes) -> None:
     """Reads part of the job's history, newest first, and excludes the ticks that have an execution.
 
     The search ends at the first execution that fired more than JITTER_MAX_MS before the start of the backfill's range.
@@ -53,7 +53,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
     execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
     for _ in range(SEARCH_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution))
-        if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] != packed_job:
             # Retention has deleted the older executions. No tick may run twice, so every tick that was due when the
             # oldest remaining execution fired is assumed to have run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
@@ -73,16 +73,16 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
     context.writer.written_rows += len(ran)
     passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
-    _schedule_step(context, number, backfill, context.now_ms)
+    _schedule_slice(context, number, backfill, context.now_ms)
 
 
-def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
+def _fire(context: ApplyContext, number: int, backfill: BackfillRow, packed_job: bytes, job_row: bytes) -> None:
     found = chunks(context, number, 1)
     if not found:
         end(context, number, backfill, _FIRED_ALL)
         return
-    if _must_wait(context, job_key, job_row):
-        _schedule_step(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
+    if _must_wait(context, packed_job, job_row):
+        _schedule_slice(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
         return
     key, column = found[0]
     tick_ms = keys.unpack_id(column[: keys.ID_BYTES])
@@ -91,25 +91,25 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
     if rest:
         context.writer.put(context.tables.backfills, ticks_key(number, keys.unpack_id(rest[: keys.ID_BYTES])), rest)
     cause = execution_pb2.EXECUTION_CAUSE_BACKFILL
-    overlap.start(context, job_key, job_row, tick_ms, cause, profile=keys.pack_small_id(backfill.profile))
+    overlap.start(context, packed_job, job_row, tick_ms, cause, profile=keys.pack_small_id(backfill.profile))
     backfill = replace(backfill, fired=backfill.fired + 1)
     if rest or chunks(context, number, 1):
-        _schedule_step(context, number, backfill, context.now_ms + backfill.interval_ms)
+        _schedule_slice(context, number, backfill, context.now_ms + backfill.interval_ms)
     else:
         end(context, number, backfill, _FIRED_ALL)
 
 
-def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _must_wait(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the backfill must not fire now.
 
     It waits while the job is paused. It also waits while the overlap policy of the job, or of the job that has replaced
     it, would skip or queue the occurrence, or cancel another execution for it.
     """
-    jobs = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
-    return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in jobs)
+    jobs = [(packed_job, job_row), *predecessor_runs.current_successors(context, packed_job)]
+    return _is_paused(context, packed_job, job_row) or any(overlap.would_interfere(context, *one) for one in jobs)
 
 
-def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+def _is_paused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job is paused.
 
     From level 3 on, a COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused,
@@ -119,20 +119,20 @@ def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    if completed_pause.is_paused(context, job_key):
+    if completed_pause.is_paused(context, packed_job):
         return True
     if any(
-        row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.current_successors(context, job_key)
+        row[rows.JOB_STATE] in rows.PAUSED_STATES for _, row in predecessor_runs.current_successors(context, packed_job)
     ):
         return True
-    workflow = workflows.workflow_of(context, job_key)
+    workflow = workflows.workflow_of(context, packed_job)
     named = get_declaration(writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(writer, declared_keys.key_of(named)) if named is not None else None
     return workflows.has_only_paused_steps(context, declared.id if declared is not None else workflow)
 
 
-def _schedule_step(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
-    """Writes the backfill's row, and schedules its next step for `next_ms`."""
+def _schedule_slice(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
+    """Writes the backfill's row, and schedules its next slice for `next_ms`."""
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")
     context.writer.put(context.tables.backfills, backfill_key(number), replace(backfill, next_ms=next_ms).pack())

@@ -1,4 +1,4 @@
-"""Sets the replicated clock back, and then repairs stored times in a sweep of bounded steps.
+"""Sets the replicated clock back, and then repairs stored times in a sweep of bounded slices.
 
 A single log entry sets the clock, and Tick, the leader's timer command, advances the sweep. Every row stays valid in
 the meantime: a timer that the sweep has not reached yet would merely fire late. The sweep's position is stored, so a
@@ -19,7 +19,7 @@ from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import rewind_rows
 
-# Most rows need no repair and are cheap to check, so a step reads up to this many times the Tick command's `limit`.
+# Most rows need no repair and are cheap to check, so a slice reads up to this many times the Tick command's `limit`.
 _ROWS_PER_UNIT = 5
 # The number of rows that are read in one batch, before any of them is repaired.
 _READ_AT_ONCE = 200
@@ -41,13 +41,13 @@ _PHASES = (
     _Phase("deadlines", timers.repair_session, bytes((keys.SESSION_EXPIRY,))),
     _Phase("leases", timers.repair_lease),
     _Phase("limits", timers.repair_limit),
-    _Phase("deadlines", timers.repair_background_step, bytes((keys.DELETION,))),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.DELETION,))),
     _Phase("deadlines", timers.repair_backfill, bytes((keys.BACKFILL,))),
     _Phase("schedules", jobs.repair_schedule),
     _Phase("due", timers.repair_retry),
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
-    _Phase("deadlines", timers.repair_background_step, bytes((keys.CANCELLATION,)), levels.LEVEL_4),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.LEVEL_4),
     _Phase("families", timers.repair_wait, families.WAIT, levels.LEVEL_4),
 )
 
@@ -81,7 +81,7 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
 
 
 def continue_rewind(context: ApplyContext, limit: int) -> None:
-    """Advances the sweep by one step, if one is in progress."""
+    """Advances the sweep by one slice, if one is in progress."""
     rewind = context.rewind
     if not rewind.phase:
         return
