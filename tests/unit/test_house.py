@@ -235,7 +235,9 @@ def test_state_uses_named_row_fields_and_distinguishes_keys_from_rows() -> None:
             if is_literal_offset(node):
                 problems.append(f"{relative(path)}:{node.lineno}: name `{ast.unparse(node)}` in store/")
             elif isinstance(node, ast.arg) and re.match(r"(job|execution|number): bytes", ast.unparse(node)):
-                problems.append(f"{relative(path)}:{node.lineno}: say packed_job, job_row, execution_key or execution_row")
+                problems.append(
+                    f"{relative(path)}:{node.lineno}: say packed_job, job_row, execution_key or execution_row"
+                )
     assert not problems, "\n".join(problems)
 
 

@@ -47,7 +47,7 @@ class Rollout:
         planners: asyncio.Semaphore,
         request: apply_pb2.ApplyRequest,
         context: RpcContext,
-        plan_request: Callable[[apply_pb2.ApplyRequest, PlanContext], list[Step]] = plan_all,
+        plan_request: Callable[[apply_pb2.ApplyRequest, PlanContext], list[Planned]] = plan_all,
     ) -> None:
         self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
         self._request, self._context, self._plan_request = request, context, plan_request
