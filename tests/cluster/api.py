@@ -149,12 +149,16 @@ class Api:
         request = job_pb2.CancelJobRequest(id=job_id, request_id=uuid.uuid4().hex)
         return self.call(lambda n: n.jobs.CancelJob(request, timeout=10 * TIMEOUT_SCALE), node=node).job
 
-    def executions(self, job_id: int) -> list[execution_pb2.Execution]:
-        """Returns all executions of the job, oldest first, from linearizable reads."""
+    def executions(self, job_id: int | None = None) -> list[execution_pb2.Execution]:
+        """Returns all executions of the job, or of all jobs, oldest first, from linearizable reads."""
 
         def fetch(token: str) -> tuple[Sequence[execution_pb2.Execution], str]:
             request = execution_pb2.ListExecutionsRequest(
-                job_id=job_id, page_size=1_000, page_token=token, read=job_pb2.ReadOptions(linearizable=True)
+                job_id=job_id,
+                filter={} if job_id is None else None,
+                page_size=1_000,
+                page_token=token,
+                read=job_pb2.ReadOptions(linearizable=True),
             )
             response = self.call(lambda n: n.executions.ListExecutions(request, timeout=5 * TIMEOUT_SCALE))
             return response.executions, response.next_page_token

@@ -39,6 +39,13 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.fixture
+def single_node(tmp_path: Path) -> Iterator[Cluster]:
+    """A new cluster of one node, for a test that involves no second node."""
+    with Cluster(tmp_path / "cluster", nodes=1).running() as cluster:
+        yield cluster
+
+
 # With a wider scope, the idle nodes would use CPU time during all later tests of this process.
 @pytest.fixture(scope="package")
 def _package_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -4,8 +4,8 @@ The check passes these jobs, the workers' run logs and the cluster's executions 
 """
 
 import json
+from collections import defaultdict
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import grpc
@@ -19,9 +19,6 @@ from tests.cluster.processes import now_ms
 from tests.waiting import DEADLINE_S, until
 
 HANDLER = "record"
-
-# The number of concurrent reads during the final check.
-READERS = 16
 
 # A tick that came due less than this long before a cancel may not have fired, even in a cluster without a backlog.
 CANCEL_RACE_MS = 2_000
@@ -87,17 +84,20 @@ class Ledger:
             self.entries[key] = _Entry(Accepted(key, [time_ms], confirmed=False))
         job_ids = self.cluster.api.create_batch(jobs)
         confirmed_ms = now_ms()
+        # The cluster stores a `run_at` in the past as the creation time, so that time must be read back.
+        stored_ms = self._stored_run_at_ms(job_ids) if min(run_at_ms.values()) <= confirmed_ms else {}
         for key, job_id in zip(run_at_ms, job_ids, strict=True):
             entry = self.entries[key]
             entry.job_id = job_id
-            # The cluster stores a `run_at` in the past as the creation time, so that time must be read back.
-            due_ms = run_at_ms[key] if run_at_ms[key] > confirmed_ms else self._accepted_run_at_ms(job_id)
+            due_ms = run_at_ms[key] if run_at_ms[key] > confirmed_ms else stored_ms[job_id]
             assert run_at_ms[key] <= due_ms <= max(confirmed_ms, run_at_ms[key]), f"{key} is due at {due_ms}"
             entry.accepted = replace(entry.accepted, targets_ms=[due_ms], confirmed=True)
         return job_ids
 
-    def _accepted_run_at_ms(self, job_id: int) -> int:
-        return self.cluster.api.get(job_id).run_at.ToMilliseconds()
+    def _stored_run_at_ms(self, job_ids: Sequence[int]) -> dict[int, int]:
+        api = self.cluster.api
+        jobs = api.list_jobs(handler=HANDLER) if len(job_ids) > 1 else map(api.get, job_ids)
+        return {job.id: job.run_at.ToMilliseconds() for job in jobs}
 
     def recurring(
         self,
@@ -154,11 +154,6 @@ class Ledger:
         ended = {run.key for run in self.cluster.runs() if run.completed}
         return all(key in ended for key, entry in self.entries.items() if not entry.every_ms and entry.job_id)
 
-    def _read(self, entry: _Entry) -> tuple[list[execution_pb2.Execution], Sequence[execution_pb2.SkippedOccurrence]]:
-        """Returns a job's executions and skipped occurrences, as the cluster recorded them."""
-        skipped = self.cluster.api.skips(entry.job_id) if entry.every_ms else ()
-        return self.cluster.api.executions(entry.job_id), skipped
-
     def _was_released(self, run: Run, stored: set[int]) -> bool:
         """Whether the cluster has recorded that a graceful stop of the worker interrupted the run."""
         if run.ended_ms is not None or run.execution not in stored:
@@ -181,18 +176,20 @@ class Ledger:
         completions, skips, lost_leases = [], [], {}
         stored: set[int] = set()
         created = [(key, entry) for key, entry in self.entries.items() if entry.job_id]
-        with ThreadPoolExecutor(READERS) as pool:
-            records = pool.map(lambda item: self._read(item[1]), created)
-            for (key, _), (executions, skipped) in zip(created, records, strict=True):
-                lost_leases[key] = sum(execution.lost_leases for execution in executions)
-                for execution in executions:
-                    stored.add(execution.id)
-                    scheduled_for_ms = execution.scheduled_for.ToMilliseconds()
-                    if execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED:
-                        completions.append(Completion(key, scheduled_for_ms, execution.id, execution.token))
-                    elif execution.state == execution_pb2.EXECUTION_STATE_CANCELLED:
-                        skips.append(Skip(key, scheduled_for_ms, scheduled_for_ms, 1, "CANCELLED"))
-                skips += [_skip(key, skip) for skip in skipped]
+        of_job = defaultdict(list)
+        for execution in self.cluster.api.executions():
+            of_job[execution.job_id].append(execution)
+        for key, entry in created:
+            lost_leases[key] = sum(execution.lost_leases for execution in of_job[entry.job_id])
+            for execution in of_job[entry.job_id]:
+                stored.add(execution.id)
+                scheduled_for_ms = execution.scheduled_for.ToMilliseconds()
+                if execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED:
+                    completions.append(Completion(key, scheduled_for_ms, execution.id, execution.token))
+                elif execution.state == execution_pb2.EXECUTION_STATE_CANCELLED:
+                    skips.append(Skip(key, scheduled_for_ms, scheduled_for_ms, 1, "CANCELLED"))
+            if entry.every_ms:
+                skips += [_skip(key, skip) for skip in self.cluster.api.skips(entry.job_id)]
         return check(
             [_with_targets(entry) for entry in self.entries.values()],
             [replace(run, snoozed=True) if self._was_released(run, stored) else run for run in self.cluster.runs()],

@@ -45,8 +45,8 @@ def read_runs(directory: Path) -> Iterator[Run]:
     for path in sorted(directory.glob("*.runs")):
         calls: dict[int, dict[str, Any]] = {}
         # Text after the last newline is ignored, because a reader may see half of an append that is in progress.
-        for line in path.read_text().split("\n")[:-1]:
-            fields = json.loads(line)
+        lines = path.read_text().split("\n")[:-1]
+        for fields in json.loads(f"[{','.join(lines)}]"):
             calls.setdefault(fields.pop("call"), {"ended_ms": None, "succeeded": False}).update(fields)
         for fields in calls.values():
             yield Run(**fields)

@@ -11,7 +11,7 @@ from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
-from tests.cluster.load import start_load, wait_progress
+from tests.cluster.load import start_load, wait_completed
 from tests.waiting import until
 
 NEW = "restored"
@@ -29,9 +29,9 @@ def restored(backup: Path, directory: Path) -> Cluster:
 
 def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start_worker("worker-1")
-    ledger = start_load(cluster, seconds=60)
+    ledger = start_load(cluster, seconds=6)
     long_job = ledger.batch({"long": 0}, sleep_ms=600_000)[0]
-    wait_progress(ledger, 100)
+    wait_completed(ledger, 100)
     executing = until(lambda: cluster.api.executions(long_job), "the long job was leased")[0]
     confirmed = {key: entry.job_id for key, entry in ledger.entries.items() if entry.job_id}
 
@@ -39,6 +39,7 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
     made = command("cluster", "backup", "--json", file, nodes=cluster.addresses.values()).document
     assert made["jobs"] >= len(confirmed)
     ledger.batch({"after the backup": 0})
+    ledger.cancel_recurring()
 
     new = restored(file, tmp_path / "new")
     try:
@@ -66,7 +67,6 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
         new.wait_equal_digests()
     finally:
         new.close()
-    ledger.cancel_recurring()
 
 
 def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:

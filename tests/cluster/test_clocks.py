@@ -44,13 +44,8 @@ def longest_gap_ms(ledger: Ledger) -> int:
     return max(later - earlier for earlier, later in pairwise(starts))
 
 
-@pytest.mark.parametrize("jump_s", [HOUR_S, -HOUR_S], ids=["forward", "backward"])
-def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: dict[str, Clock], jump_s: int) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name, environment=clocks[name].environment)
-    ledger = start_load(cluster, seconds=15)
-    wait_progress(ledger, 30)
-
+def jump_each_clock(cluster: Cluster, clocks: dict[str, Clock], ledger: Ledger, jump_s: int) -> None:
+    """Shifts the leader's clock for a while, and then those of a follower and of a worker in opposite directions."""
     leader = cluster.leader()
     clocks[f"node-{leader}"].set_offset(jump_s)
     # The leader steps down, because its wrong clock would otherwise become the replicated clock.
@@ -62,16 +57,22 @@ def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: di
 
     follower = next(number for number in cluster.nodes if number not in (leader, cluster.leader()))
     clocks[f"node-{follower}"].set_offset(jump_s)
-    sleep_while("a follower's clock is off", JUMP_LASTS_S)
+    clocks["worker-1"].set_offset(-jump_s)
+    sleep_while("the clocks of a follower and of a worker are off", JUMP_LASTS_S)
     wait_progress(ledger, 5)
-    clocks[f"node-{follower}"].set_offset(0)
+    for clock in clocks.values():
+        clock.set_offset(0)
+    sleep_while("all clocks are right", PROPAGATION_S)
 
-    clocks["worker-1"].set_offset(jump_s)
-    sleep_while("a worker's clock is off", JUMP_LASTS_S)
-    wait_progress(ledger, 5)
-    clocks["worker-1"].set_offset(0)
 
-    cluster.wait_serving()
+def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: dict[str, Clock]) -> None:
+    for name in ("worker-1", "worker-2"):
+        cluster.start_worker(name, environment=clocks[name].environment)
+    ledger = start_load(cluster, seconds=26)
+    wait_progress(ledger, 10)
+    for jump_s in (HOUR_S, -HOUR_S):
+        jump_each_clock(cluster, clocks, ledger, jump_s)
+        cluster.wait_serving()
     report = finish(ledger)
     # No lease ended because of a clock.
     assert report.extra_runs == 0

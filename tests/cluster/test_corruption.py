@@ -1,9 +1,8 @@
 """A node detects its corrupt files and stops. The other nodes keep serving, and the node is rebuilt from them."""
 
-from collections.abc import Callable
+import itertools
+import shutil
 from pathlib import Path
-
-import pytest
 
 from bench.support.measure import environments
 from tests.cluster.harness import Cluster
@@ -27,11 +26,7 @@ def overwrite(file: Path) -> None:
         data.write(b"\xa5" * (file.stat().st_size - 2 * PAGE))
 
 
-@pytest.mark.parametrize("corrupt", [cut_in_half, overwrite], ids=["cut in half", "overwritten"])
-@pytest.mark.parametrize("environment", ["log", "state"])
-def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(
-    cluster: Cluster, environment: str, corrupt: Callable[[Path], None]
-) -> None:
+def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start_worker("worker-1")
     ledger = Ledger(cluster)
     ledger.batch({f"before-{index}": now_ms() + 200 for index in range(300)})
@@ -41,17 +36,21 @@ def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(
     cluster.commit_states()
     leader = cluster.leader()
     victim = next(number for number in cluster.nodes if number != leader)
-    cluster.nodes[victim].kill()
-    (directory,) = [directory for directory in environments(cluster.data_dir(victim)) if directory.name == environment]
-    corrupt(directory / "data.mdb")
+    node, data_dir = cluster.nodes[victim], cluster.data_dir(victim)
+    node.kill()
+    intact = data_dir.rename(tmp_path / "intact")
 
-    node = cluster.nodes[victim]
-    node.start()
-    until(lambda: not node.alive, "the corrupt node has stopped")
-    assert "STORE_CORRUPT" in node.tail() or "corrupt" in node.tail()
+    for environment, corrupt in itertools.product(("log", "state"), (cut_in_half, overwrite)):
+        shutil.copytree(intact, data_dir, ignore=shutil.ignore_patterns("ballast"))
+        (directory,) = [directory for directory in environments(data_dir) if directory.name == environment]
+        corrupt(directory / "data.mdb")
+        node.log_path.unlink()
+        node.start()
+        until(lambda: not node.alive, f"the node has stopped after {corrupt.__name__} of its {environment}")
+        assert "STORE_CORRUPT" in node.tail() or "corrupt" in node.tail().replace(str(tmp_path), "")
+        cluster.empty_data_dir(victim)
+
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(300)})
-
-    cluster.empty_data_dir(victim)
     node.start()
     cluster.wait_serving()
     finish(ledger)

@@ -15,8 +15,8 @@ from tests.cluster.processes import now_ms
 from tests.waiting import sleep_while, until
 
 BUCKET = 3_000
-# The workers' sixteen slots then need eleven seconds, which is longer than the three seconds to detect a fault.
-HANDLER_MS = 60
+# The workers' 128 slots then need eleven seconds, which is longer than the three seconds to detect a fault.
+HANDLER_MS = 480
 # Responses to workers are stalled for this long before the connections break, so that acks are in flight then.
 RESPONSES_STALLED_S = 0.4
 DISK_MEBIBYTES = 64
@@ -24,7 +24,7 @@ DISK_MEBIBYTES = 64
 
 def fill_bucket(ledger: Ledger) -> None:
     """Creates jobs that are all due at one moment. Their handlers sleep, so that many are running at any time."""
-    due_ms = now_ms() + 2_500
+    due_ms = now_ms() + 1_000
     ledger.batch({f"hot-{index}": due_ms for index in range(BUCKET)}, sleep_ms=HANDLER_MS)
 
 
@@ -52,7 +52,7 @@ def test_a_node_that_is_frozen_during_a_hot_bucket_completes_nothing_twice(
     cluster: Cluster,
 ) -> None:
     for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name, "--concurrency=8")
+        cluster.start_worker(name, "--concurrency=64")
     ledger = Ledger(cluster)
     fill_bucket(ledger)
     paused = busiest_follower(cluster)
@@ -88,7 +88,7 @@ def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_
         routes = Routes(cluster.addresses)
         stack.callback(routes.close)
         for name in ("worker-1", "worker-2"):
-            cluster.start_worker(name, "--concurrency=8", addresses=routes.addresses)
+            cluster.start_worker(name, "--concurrency=64", addresses=routes.addresses)
         ledger = Ledger(cluster)
         fill_bucket(ledger)
         wait_progress(ledger, BUCKET // 10)

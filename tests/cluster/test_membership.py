@@ -4,7 +4,7 @@ from raftsched.client import SyncClient
 from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, run_new_jobs, start_load, wait_progress
 from tests.waiting import until
 
 VOTER, NOT_A_MEMBER = cluster_pb2.NODE_ROLE_VOTER, cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
@@ -54,7 +54,7 @@ def test_two_nodes_are_replaced_under_load_and_the_membership_survives_a_restart
     shrink(cluster, leader)
     assert cluster.leader() != leader
     shrink(cluster, next(number for number in (1, 2, 3) if number in cluster.nodes and number != cluster.leader()))
-    wait_progress(ledger, 10)
+    run_new_jobs(ledger)
     finish(ledger)
 
     kept = list(cluster.nodes)

@@ -10,7 +10,7 @@ import pytest
 from raftsched.v1 import cluster_pb2
 from tests.cluster.api import RETRYABLE, Node, error_of
 from tests.cluster.harness import Cluster
-from tests.cluster.load import finish, start_workers_and_load, wait_progress
+from tests.cluster.load import finish, run_new_jobs, start_workers_and_load
 from tests.cluster.namespaces import require_namespaces
 from tests.waiting import until
 
@@ -83,7 +83,7 @@ def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leader
     cluster.exclude(cut_off)
     cluster.namespaces.heal_all()
     wait_voters(cluster, set(cluster.nodes))
-    wait_progress(ledger, 10)
+    run_new_jobs(ledger)
 
     # The leader is removed while another node joins.
     leader = cluster.leader()
@@ -94,5 +94,5 @@ def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leader
             one.result()
     cluster.exclude(leader)
     wait_voters(cluster, set(cluster.nodes))
-    wait_progress(ledger, 10)
+    run_new_jobs(ledger)
     finish(ledger)

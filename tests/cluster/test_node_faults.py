@@ -11,7 +11,7 @@ from raftsched.v1 import job_pb2
 from tests.cluster.api import RETRYABLE
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger, recorded_job, timestamp
-from tests.cluster.load import finish, start_workers_and_load, wait_progress
+from tests.cluster.load import add_one_offs, finish, run_new_jobs, start_workers_and_load, wait_completed, wait_one_offs
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
@@ -20,24 +20,18 @@ def others(cluster: Cluster, number: int) -> list[int]:
     return [other for other in cluster.nodes if other != number]
 
 
-def test_every_job_runs_though_the_leader_is_killed(cluster: Cluster) -> None:
-    ledger = start_workers_and_load(cluster, seconds=12)
-
+def kill_the_leader(cluster: Cluster, ledger: Ledger) -> None:
     leader = cluster.leader()
     cluster.nodes[leader].kill()
     # A create that is sent during the election is accepted once there is a leader.
     ledger.once("created-meanwhile", now_ms() + 500)
     cluster.wait_serving(others(cluster, leader))
-    wait_progress(ledger, 30)
+    run_new_jobs(ledger)
 
     cluster.nodes[leader].start()
-    cluster.wait_serving()
-    finish(ledger)
 
 
-def test_every_job_runs_though_a_dispatching_follower_is_killed(cluster: Cluster) -> None:
-    ledger = start_workers_and_load(cluster, seconds=10)
-
+def kill_a_dispatching_follower(cluster: Cluster, ledger: Ledger) -> None:
     leader = cluster.leader()
 
     def dispatching_follower() -> int | None:
@@ -53,20 +47,16 @@ def test_every_job_runs_though_a_dispatching_follower_is_killed(cluster: Cluster
         return status is not None and follower not in status.shard_owners
 
     until(shards_have_moved, "its shards belong to living nodes")
-    wait_progress(ledger, 30)
+    run_new_jobs(ledger)
     cluster.nodes[follower].start()
-    cluster.wait_serving()
-    finish(ledger)
 
 
-def test_every_job_runs_though_the_leader_is_frozen_and_it_follows_when_it_thaws(cluster: Cluster) -> None:
-    ledger = start_workers_and_load(cluster, seconds=12)
-
+def freeze_the_leader(cluster: Cluster, ledger: Ledger) -> None:
     frozen = cluster.leader()
     frozen_at_ms = now_ms()
     cluster.nodes[frozen].freeze()
     cluster.wait_serving(others(cluster, frozen))
-    created = ledger.once("created-meanwhile", now_ms() + 500)
+    created = ledger.once("created-while-frozen", now_ms() + 500)
     until(lambda: now_ms() >= frozen_at_ms + 6_000, "it was frozen for 6 s", 10.0)
     # The thawed node still believes that it leads. These linearizable reads must not return its stale state.
     request = job_pb2.GetJobRequest(id=created, read=job_pb2.ReadOptions(linearizable=True))
@@ -78,18 +68,50 @@ def test_every_job_runs_though_the_leader_is_frozen_and_it_follows_when_it_thaws
         else:
             assert error.code() in RETRYABLE, error
 
-    cluster.wait_serving()
-    finish(ledger)
 
-
-def test_every_job_runs_though_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
-    ledger = start_workers_and_load(cluster, seconds=10)
-
+def kill_all_nodes(cluster: Cluster, _ledger: Ledger) -> None:
     for node in cluster.nodes.values():
         node.kill()
     for node in cluster.nodes.values():
         node.start()
-    cluster.wait_serving()
+
+
+def drain_the_leader(cluster: Cluster, ledger: Ledger) -> None:
+    leader = cluster.leader()
+    # A load balancer keeps such a health watch open. It must not delay the node's exit for the whole `drain_grace`.
+    watch = health_pb2_grpc.HealthStub(cluster.node(leader).channel).Watch(health_pb2.HealthCheckRequest())
+    assert next(watch).status == health_pb2.HealthCheckResponse.SERVING
+    assert cluster.nodes[leader].terminate() == 0
+    assert next(watch).status == health_pb2.HealthCheckResponse.NOT_SERVING
+    cluster.wait_serving(others(cluster, leader))
+    run_new_jobs(ledger)
+    cluster.nodes[leader].start()
+
+
+@pytest.fixture
+def graceful_cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Three nodes whose `drain_grace` is longer than the time that a test waits for a node to exit."""
+    with Cluster(tmp_path / "cluster", drain_grace_s=300).running() as cluster:
+        yield cluster
+
+
+FAULTS = {
+    "killed": (kill_the_leader, kill_a_dispatching_follower, kill_all_nodes),
+    "drained and frozen": (drain_the_leader, freeze_the_leader),
+}
+
+
+@pytest.mark.parametrize("faults", FAULTS)
+def test_every_job_runs_despite_faults_of_nodes(graceful_cluster: Cluster, faults: str) -> None:
+    ledger = start_workers_and_load(graceful_cluster, seconds=3)
+    for number, fault in enumerate(FAULTS[faults]):
+        if number:
+            wait_one_offs(ledger)
+            before = ledger.completed()
+            add_one_offs(ledger, seconds=3)
+            wait_completed(ledger, before + 30)
+        fault(graceful_cluster, ledger)
+        graceful_cluster.wait_serving()
     finish(ledger)
 
 
@@ -127,29 +149,6 @@ def test_a_single_node_of_three_accepts_nothing_and_says_why(cluster: Cluster) -
     for number in (1, 2):
         cluster.nodes[number].start()
     cluster.wait_serving()
-
-
-@pytest.fixture
-def graceful_cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes whose `drain_grace` is longer than the time that a test waits for a node to exit."""
-    with Cluster(tmp_path / "cluster", drain_grace_s=300).running() as cluster:
-        yield cluster
-
-
-def test_a_node_drains_on_sigterm_and_loses_nothing(graceful_cluster: Cluster) -> None:
-    cluster = graceful_cluster
-    ledger = start_workers_and_load(cluster, seconds=8)
-    leader = cluster.leader()
-    # A load balancer keeps such a health watch open. It must not delay the node's exit for the whole `drain_grace`.
-    watch = health_pb2_grpc.HealthStub(cluster.node(leader).channel).Watch(health_pb2.HealthCheckRequest())
-    assert next(watch).status == health_pb2.HealthCheckResponse.SERVING
-    assert cluster.nodes[leader].terminate() == 0
-    assert next(watch).status == health_pb2.HealthCheckResponse.NOT_SERVING
-    cluster.wait_serving(others(cluster, leader))
-    wait_progress(ledger, 30)
-    cluster.nodes[leader].start()
-    cluster.wait_serving()
-    finish(ledger)
 
 
 @pytest.fixture

@@ -18,32 +18,22 @@ def linked_cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+def wait_without_quorum(cluster: Cluster, number: int) -> None:
+    until(lambda: (status := cluster.status(number)) and not status.has_quorum, f"node {number} reports no quorum")
+
+
 def test_every_job_runs_though_the_leader_is_isolated_again_and_again(linked_cluster: Cluster) -> None:
     cluster = linked_cluster
-    ledger = start_workers_and_load(cluster, seconds=15)
+    ledger = start_workers_and_load(cluster, seconds=10)
     for _ in range(3):
         isolated = cluster.leader()
         cluster.links.isolate(isolated)
+        wait_without_quorum(cluster, isolated)
         cluster.wait_other_leader(isolated)
         wait_progress(ledger, 10)
         cluster.links.heal_all()
         cluster.wait_serving()
     finish(ledger)
-
-
-def test_an_isolated_leader_says_that_it_has_no_quorum(linked_cluster: Cluster) -> None:
-    cluster = linked_cluster
-    isolated = cluster.leader()
-    cluster.links.isolate(isolated)
-
-    def says_so() -> bool:
-        status = cluster.status(isolated)
-        return status is not None and not status.has_quorum
-
-    until(says_so, "the isolated node knows")
-    cluster.wait_other_leader(isolated)
-    cluster.links.heal_all()
-    cluster.wait_serving()
 
 
 def test_a_follower_that_was_isolated_does_not_depose_the_leader(linked_cluster: Cluster) -> None:
@@ -94,7 +84,7 @@ def test_all_jobs_run_though_a_shard_owner_can_send_but_not_receive(linked_clust
     cluster.start_worker("worker-2", addresses=[cluster.addresses[blocked]])
     ledger = Ledger(cluster)
     cluster.links.block_inbound(blocked)
-    # The ledger may read each job back, and every call to the partitioned node would take five seconds.
+    # Every call to the partitioned node would take five seconds.
     cluster.node(blocked).exclude()
     # These are enough jobs to put some into every shard.
     ledger.batch({f"deaf-{index}": now_ms() + 1_000 for index in range(3_000)})

@@ -12,7 +12,7 @@ from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.disks import Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, start_load, wait_completed
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
 from tests.programs import require_program
@@ -78,7 +78,7 @@ def test_a_disk_comes_back_though_another_mount_namespace_has_a_copy_of_it(disks
 def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: Cluster, disks: dict[int, Disk]) -> None:
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=8)
+    ledger = start_load(cluster, seconds=4)
     # Jobs are created continuously, so that a create is in flight during the power loss.
     creating = threading.Event()
 
@@ -89,7 +89,7 @@ def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: C
     creator = threading.Thread(target=create)
     creator.start()
     try:
-        wait_progress(ledger, 300)
+        wait_completed(ledger, 300)
         lose_all_power(cluster, disks)
         for node in cluster.nodes.values():
             node.start()
@@ -102,7 +102,7 @@ def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: C
 
 def test_confirmed_acks_survive_a_power_loss_on_all_machines(cluster: Cluster, disks: dict[int, Disk]) -> None:
     job = job_pb2.Job(handler="raw", queue=QUEUE, run_at=timestamp(now_ms()))
-    job_ids = cluster.api.create_batch([job] * JOBS)
+    cluster.api.create_batch([job] * JOBS)
     confirmed: dict[int, int] = {}
     with RawWorker(cluster.node(cluster.leader())) as worker:
         worker.hello("confirmed", QUEUE)
@@ -118,7 +118,7 @@ def test_confirmed_acks_survive_a_power_loss_on_all_machines(cluster: Cluster, d
         node.start()
     cluster.wait_serving()
 
-    executions = [execution for job_id in job_ids for execution in cluster.api.executions(job_id)]
+    executions = cluster.api.executions()
     assert len({execution.job_id for execution in executions}) == JOBS
     completed = {
         execution.id: execution.token

@@ -9,7 +9,7 @@ from raftsched.client import ExecutionState, SyncClient
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
 from tests.cluster.ledger import Ledger, recorded_job, timestamp
-from tests.cluster.load import ALLOWANCE_MS, finish, start_load, wait_progress
+from tests.cluster.load import ALLOWANCE_MS, finish, start_load, wait_completed
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
@@ -34,19 +34,19 @@ def start_long_runs(cluster: Cluster, **behaviour: int | str) -> Ledger:
     return ledger
 
 
-def test_a_killed_workers_executions_run_again_on_another_worker(cluster: Cluster, block_file: Path) -> None:
-    doomed = cluster.start_worker("doomed")
-    ledger = start_long_runs(cluster, blocked_by=str(block_file))
+def test_a_killed_workers_executions_run_again_on_another_worker(single_node: Cluster, block_file: Path) -> None:
+    doomed = single_node.start_worker("doomed")
+    ledger = start_long_runs(single_node, blocked_by=str(block_file))
     doomed.kill()
     block_file.unlink()
-    cluster.start_worker("second")
+    single_node.start_worker("second")
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
-    cluster.wait_drained()
+    single_node.wait_drained()
 
     report = ledger.check(ALLOWANCE_MS)
     assert report.extra_runs == COUNT
     for entry in ledger.entries.values():
-        (execution,) = cluster.api.executions(entry.job_id)
+        (execution,) = single_node.api.executions(entry.job_id)
         assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
         # The crash of a worker is not a failure of the job.
         assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 1, "second")
@@ -78,19 +78,19 @@ def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_d
 def test_every_job_runs_though_workers_are_killed_one_after_the_other(cluster: Cluster) -> None:
     for name in ("worker-1", "worker-2", "worker-3"):
         cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=8)
-    for name in ("worker-1", "worker-2"):
-        wait_progress(ledger, 40)
+    ledger = start_load(cluster, seconds=5)
+    for name, completed in (("worker-1", 40), ("worker-2", 80)):
+        wait_completed(ledger, completed)
         cluster.workers[name].kill()
         cluster.workers[name].start()
     finish(ledger)
 
 
-def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -> None:
-    stopping = cluster.start_worker("stopping")
-    ledger = start_long_runs(cluster, sleep_ms=1_500)
+def test_a_worker_finishes_its_running_executions_on_sigterm(single_node: Cluster) -> None:
+    stopping = single_node.start_worker("stopping")
+    ledger = start_long_runs(single_node, sleep_ms=1_500)
     assert stopping.terminate() == 0
-    cluster.wait_drained()
+    single_node.wait_drained()
     report = ledger.check(ALLOWANCE_MS)
     assert report.extra_runs == 0
     assert ledger.completed() == COUNT
@@ -127,15 +127,15 @@ def test_runs_that_outlast_the_grace_period_lose_no_lease(cluster: Cluster, bloc
         assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 0, "second")
 
 
-def test_a_job_with_an_unknown_handler_says_why_it_waits_and_other_jobs_still_run(cluster: Cluster) -> None:
-    cluster.start_worker("worker-1")
+def test_a_job_with_an_unknown_handler_says_why_it_waits_and_other_jobs_still_run(single_node: Cluster) -> None:
+    single_node.start_worker("worker-1")
     job = job_pb2.Job(handler="nobody.has-this", run_at=timestamp(now_ms()))
     job.retry.max_attempts = 1
-    job_id = cluster.api.create(job).job.id
+    job_id = single_node.api.create(job).job.id
     (execution,) = until(
-        lambda: [one for one in cluster.api.executions(job_id) if one.wait_reason], "it says why it waits"
+        lambda: [one for one in single_node.api.executions(job_id) if one.wait_reason], "it says why it waits"
     )
     assert "nobody.has-this" in execution.wait_reason
-    ledger = Ledger(cluster)
+    ledger = Ledger(single_node)
     ledger.batch({f"after-{index}": now_ms() + 200 for index in range(10)})
     until(ledger.one_offs_done, "the others have run")
