@@ -50,10 +50,11 @@ async def test_a_wait_continues_while_an_upstream_is_replayed(sdk: list[str], no
         before = await rpc_count(http_url)
         async with running(wait, [node]) as program:
 
-            async def has_polled_again_or_ended() -> bool:
-                return bool(program.lines) or await rpc_count(http_url) >= before + 2
+            async def has_polled_or_ended() -> bool:
+                return bool(program.lines) or await rpc_count(http_url) > before
 
-            await eventually(has_polled_again_or_ended, "a second poll of the job", every_s=0.1)
+            # The first response shows the replay. The long poll that follows is counted only when it ends.
+            await eventually(has_polled_or_ended, "a poll of the job", every_s=0.1)
             await client.resume_queue("waits")
             await program.exit_code()
         worker.stop()
