@@ -85,11 +85,15 @@ def go_project() -> Path:
     return _build_cached("go", build, "clients/go", "tests/conformance/programs/main.go")
 
 
+def typescript_tools() -> Path:
+    """Returns the `node_modules` of the TypeScript build, which include buf."""
+    return typescript_project().parent / "clone" / "clients" / "typescript" / "node_modules"
+
+
 def clone_with_tools(directory: Path) -> Path:
     """Copies `clients/` and `proto/` into the directory, and links in the npm packages of the TypeScript build."""
-    tools = typescript_project().parent / "clone" / "clients" / "typescript" / "node_modules"
     _copy(directory, "clients", "proto")
-    (directory / "clients" / "typescript" / "node_modules").symlink_to(tools)
+    (directory / "clients" / "typescript" / "node_modules").symlink_to(typescript_tools())
     # clients/generate would reinstall the packages if they were older than the lock file.
     os.utime(directory / "clients" / "typescript" / "package-lock.json", (0, 0))
     return directory

@@ -3,9 +3,9 @@
 import random
 import sys
 
-import pytest
 from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.internal import api_implementation
 from google.protobuf.message import Message
 
 from raftsched.api.calls.canonical import canonical_bytes
@@ -79,13 +79,17 @@ def test_canonical_bytes_decode_to_the_same_message() -> None:
         assert type(request).FromString(canonical_bytes(request)) == request
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_fingerprints_are_those_of_each_release(release: Released) -> None:
-    messages = [*requests(release), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
-    lines = "".join(f"{message.DESCRIPTOR.full_name} {message.SerializeToString().hex()}\n" for message in messages)
-    stored = release.run("-m", fingerprints.__name__, given=lines).split()
-    assert len(stored) == len(messages) > 200
+def test_fingerprints_are_those_of_each_release() -> None:
+    all_lines, stored = "", []
+    for release in RELEASES:
+        messages = [*requests(release), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
+        lines = "".join(f"{message.DESCRIPTOR.full_name} {message.SerializeToString().hex()}\n" for message in messages)
+        printed = release.run("-m", fingerprints.__name__, given=lines).split()
+        assert len(printed) == len(messages) > 200
+        assert list(map(fingerprints.fingerprint, lines.splitlines())) == printed, str(release)
+        all_lines += lines
+        stored += printed
     # The two implementations order the entries of a map differently.
-    for implementation in ("upb", "python"):
-        choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={implementation}"
-        assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=lines).split() == stored
+    other = "python" if api_implementation.Type() == "upb" else "upb"
+    choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={other}"
+    assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=all_lines).split() == stored

@@ -1,7 +1,7 @@
 """Programs that were written against a release still find its messages, functions, commands and options."""
 
 import re
-import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,11 +9,10 @@ import pytest
 
 from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.model import levels
-from tests.programs import require_program
+from tests.conformance.builds import typescript_tools
 from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface
 
-BUF = "@bufbuild/buf@1.76.0"
 # The internal protos must keep their wire format, but not their names. These patterns apply the current names to the
 # released files, so that buf still reports every other change.
 INTERNAL_RENAMES = {
@@ -59,12 +58,14 @@ def test_breaking_changes_are_distinguished_from_additions(name: str, old: objec
 
 
 def test_the_client_knows_the_release_of_every_new_request_field() -> None:
-    now, expected = surface()["api"], {}
+    fields, expected = defaultdict(list), {}
+    for key, field in surface()["api"].items():
+        if key.startswith("field "):
+            fields[key.split()[1]].append((key, field))
 
     def new_fields(message: str, then: dict) -> Iterator[str]:
-        for key, field in now.items():
-            if key.startswith(f"field {message} "):
-                yield from new_fields(field[2][1:], then) if key in then else [f"{message}.{field[0]}"]
+        for key, field in fields[message]:
+            yield from new_fields(field[2][1:], then) if key in then else [f"{message}.{field[0]}"]
 
     successors = [*map(str, RELEASES[1:]), levels.RELEASE_OF_LEVEL[levels.HIGHEST]]
     for release, successor in zip(RELEASES, successors, strict=True):
@@ -76,11 +77,7 @@ def test_the_client_knows_the_release_of_every_new_request_field() -> None:
 
 
 def test_buf_finds_no_lint_and_no_breaking_change(tmp_path: Path) -> None:
-    require_program("npm")
-    home = Path(sys.prefix) / BUF.rpartition("/")[2]
-    buf = home / "node_modules" / ".bin" / "buf"
-    if not buf.exists():
-        output_of("npm", "install", "--prefix", home, BUF)
+    buf = typescript_tools() / ".bin" / "buf"
     assert output_of(buf, "lint", ROOT / "proto") == ""
     for release in RELEASES:
         released = release.extract("proto", tmp_path / str(release))

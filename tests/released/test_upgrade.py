@@ -4,7 +4,6 @@ a new level.
 
 import json
 import shutil
-import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -18,11 +17,11 @@ from raftsched.store.formats import format_of_level
 from raftsched.store.meta import meta_keys
 from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
-from tests.cluster.processes import now_ms
+from tests.cluster.processes import Process, now_ms
 from tests.released.load import Load
 from tests.released.mixed import NEW, MixedCluster, each_release
 from tests.released.releases import FIRST, PREVIOUS, THIRD, Released
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -32,16 +31,22 @@ PIN_LEVEL = "--upgrade-hold"
 
 # The upgrade from 0.3.0 skips a release, and runs the migrations of level 4 under load.
 @pytest.mark.parametrize(
-    ("release", "leader_goes"),
-    [(PREVIOUS, "first"), (PREVIOUS, "last"), pytest.param(THIRD, "last", marks=pytest.mark.soak)],
+    ("release", "leader_goes", "per_second"),
+    [
+        (PREVIOUS, "first", 200),
+        (PREVIOUS, "last", 200),
+        pytest.param(PREVIOUS, "first", 2_000, marks=pytest.mark.soak),
+        pytest.param(PREVIOUS, "last", 2_000, marks=pytest.mark.soak),
+        pytest.param(THIRD, "last", 2_000, marks=pytest.mark.soak),
+    ],
     ids=str,
 )
 def test_nodes_are_upgraded_one_by_one_under_load(
-    cluster: MixedCluster, release: Released, old: str, leader_goes: str
+    cluster: MixedCluster, release: Released, old: str, leader_goes: str, per_second: int
 ) -> None:
     cluster.start_all(old)
     cluster.wait_level(release.level)
-    load = Load(cluster, old, per_second=2_000)
+    load = Load(cluster, old, per_second=per_second)
     leader = cluster.leader()
     order = sorted(cluster.nodes, key=lambda number: (number == leader) == (leader_goes == "last"))
     for number in order:
@@ -167,11 +172,11 @@ def test_an_old_node_stops_at_an_unapplied_level_change_in_its_log(
     shutil.copytree(tmp_path / "before", state, dirs_exist_ok=True)
 
     cluster.install(2, old)
-    ended = subprocess.run(node.command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-    assert ended.returncode != 0
+    printed = run_until_exit(node)
+    assert node.exit_code != 0
     needed = RELEASE_OF_LEVEL[release.level + 1]
     expected = "is of a kind that this version does not know: 03" if release == FIRST else f"install raftsched {needed}"
-    assert expected in ended.stderr
+    assert expected in printed
     cluster.replace(2, NEW, kill=True)
     cluster.wait_level(HIGHEST)
     cluster.wait_equal_digests()
@@ -210,15 +215,21 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
         assert [node.version for node in client.status().nodes] == [VERSION, VERSION, str(PREVIOUS)]
 
 
+def run_until_exit(node: Process) -> str:
+    """Starts a node that must exit by itself, and returns the output of this run."""
+    earlier_bytes = node.log_path.stat().st_size
+    node.start()
+    until(lambda: not node.alive, f"{node.name} exits")
+    return node.log_path.read_bytes()[earlier_bytes:].decode()
+
+
 def refusal_to_start(cluster: MixedCluster, number: int) -> str:
-    """Starts a node that must exit at once without changing its files, and returns its stderr."""
+    """Starts a node that must exit at once without changing its files, and returns its output."""
     before = contents(cluster.data_dir(number))
-    ended = subprocess.run(
-        cluster.nodes[number].command, capture_output=True, text=True, timeout=DEADLINE_S, check=False
-    )
-    assert ended.returncode == 1
+    printed = run_until_exit(cluster.nodes[number])
+    assert cluster.nodes[number].exit_code == 1
     assert contents(cluster.data_dir(number)) == before
-    return ended.stderr
+    return printed
 
 
 def upgrade_blockers(cluster: MixedCluster) -> list[str]:
