@@ -131,7 +131,7 @@ class CoreGate:
 
     def may_refuse(self) -> bool:
         """Whether `refusals` may refuse a create now."""
-        return self._core.machine.level < levels.LEVEL_5 or self._core.refusal_of_work() is not None
+        return self._core.machine.level < levels.HIGHEST or self._core.refusal_of_work() is not None
 
     async def _submit(
         self,
@@ -155,7 +155,7 @@ class CoreGate:
 
     async def _intern_ahead(self, command: command_pb2.Command, context: RpcContext) -> None:
         profiles = profiles_of(command)
-        if len(profiles) > limits.INTERNED_AT_ONCE and self._core.machine.level >= levels.LEVEL_4:
+        if len(profiles) > limits.INTERNED_AT_ONCE and self._core.machine.level >= levels.SPLIT_PROFILES:
             for part in await asyncio.to_thread(interning_commands, profiles):
                 # Each InternProfiles command is submitted with the size of the largest batch of jobs, because it takes
                 # as long to apply.

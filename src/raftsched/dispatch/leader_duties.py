@@ -123,7 +123,7 @@ class LeaderDuties:
             self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
-            self._expire(now_s, grace_ms if self._machine.level >= levels.LEVEL_5 else 0),
+            self._expire(now_s, grace_ms if self._machine.level >= levels.OVERLOAD_GRACE else 0),
             self._reclaim.poll(now_s),
             self._sweep.poll(now_s),
         ]

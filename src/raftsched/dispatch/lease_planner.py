@@ -337,7 +337,7 @@ class LeasePlanner:
         """Returns the limits of the streams that have waited longest, until their free slots suffice for `wanted`."""
         chosen: dict[_Stream, int] = {}
         free_slots = total = 0
-        is_shared = self._machine.level >= levels.LEVEL_5
+        is_shared = self._machine.level >= levels.LEASE_MANY
         most = STREAMS_AT_ONCE if is_shared else COMMANDS_AT_ONCE
         for stream in self._admitted(group, now_s):
             if not (limit := stream.limit if may_prefetch else stream.free_slots):
@@ -371,7 +371,7 @@ class LeasePlanner:
         """Yields one LeaseMany, or below level 5 a Lease for each stream."""
         queues = group.queues[group.first_queue :] + group.queues[: group.first_queue]
         group.first_queue = (group.first_queue + 1) % len(queues)
-        if self._machine.level < levels.LEVEL_5:
+        if self._machine.level < levels.LEASE_MANY:
             for one, limit in shares.items():
                 lease = command_pb2.Lease(
                     session=one.session, queues=queues, limit=limit, payload_bytes_limit=one.bytes_limit
@@ -446,7 +446,7 @@ class LeasePlanner:
     def _place(self, stream: _Stream) -> None:
         """Puts an open stream into its group. If the state lacks its handlers, registers those first."""
         handlers = self._machine.handlers_of(stream.session)
-        if stream.unnamed and self._machine.level >= levels.LEVEL_2:
+        if stream.unnamed and self._machine.level >= levels.HANDLER_ROUTING:
             if handlers.all_but or not handlers.has_all(stream.unnamed):
                 self._leave_group(stream)
                 self._name_handlers(stream)

@@ -108,7 +108,7 @@ class Rounds:
         if operation == "create_many":
             self.planner.expect(command.create_many)
             self.load.note_creates(proposal.ops, self._clock.monotonic())
-            if self._machine.level < levels.LEVEL_5:
+            if self._machine.level < levels.CREATE_MANY:
                 return False
             self._creates_deadline_s = max(self._creates_deadline_s, self._clock.monotonic() + timeout_s)
         if command.session and self._machine.has_leases_of(command):

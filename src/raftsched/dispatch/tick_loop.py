@@ -205,7 +205,7 @@ class TickLoop:
             return _Jump(after_ms)
         passed = TickRange(schedule, after_ms, until_ms, self._zones)
         self._candidates += passed.cost
-        is_level_4 = self._machine.level >= levels.LEVEL_4
+        is_level_4 = self._machine.level >= levels.OUTAGE_LOOKBACK
         lookback = need.lookback if is_level_4 else LONGEST_LOOKBACK
         # The table also gets the newest tick that no job can run, because the range of ticks that a job records as
         # skipped ends there.

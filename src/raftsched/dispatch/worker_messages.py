@@ -191,7 +191,7 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
 def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.Command, int]]:
     """Returns the commands for a Fail message. Raises ProtocolViolation."""
     count = _check_items(len(fail.failures), "fail.failures")
-    if level >= levels.LEVEL_2:
+    if level >= levels.FAILURE_BLOCKS:
         parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
         commands = [(command, len(part)) for part in parts if (command := _in_blocks(part)) is not None]
         if commands and len(commands) == len(parts):
@@ -311,7 +311,7 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> l
 
     Below level 3, which introduced that storage, the notes are dropped and the list is empty.
     """
-    if not notes or level < levels.LEVEL_3:
+    if not notes or level < levels.NOTES:
         return []
     _check_items(len(notes), field)
     for number, note in enumerate(notes):
@@ -333,7 +333,7 @@ def started_command(started: worker_pb2.Started, level: int = levels.HIGHEST) ->
     items = _checked_items(started.leases, "started.leases")
     command = command_pb2.Command()
     # Commands can be merged only if their own times are equal. From level 5 on, each lease block has the time instead.
-    of_block_ms = started.started_ms if level >= levels.LEVEL_5 else 0
+    of_block_ms = started.started_ms if level >= levels.START_TIME_PER_LEASE else 0
     command.started.started_ms = started.started_ms - of_block_ms
     for lease in started.leases:
         command.started.blocks.add(token=lease.token, executions=pack_ids(lease.execution_ids), started_ms=of_block_ms)

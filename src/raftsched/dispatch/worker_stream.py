@@ -272,7 +272,7 @@ class WorkerStream:
 
     async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
         """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
-        if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.LEVEL_4:
+        if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.SESSION_RESTRICTION:
             return
         machine = self._core.machine
         if (row := machine.sessions.get(session)) is None or row.opened_ms > until_ms:

@@ -49,7 +49,7 @@ class Setting:
     # The kinds of job that must not have the setting, each with its description for the error message.
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
     # The cluster refuses the setting below this level; see `levels.py`.
-    level: int = levels.LEVEL_1
+    level: int = levels.FIRST
     # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may
     # also have a 0 if `zero` is set.
     written: tuple[int, int | None] = (0, None)
@@ -154,9 +154,9 @@ SETTINGS = (
             written=(1, None), zero="the default: 1 with a concurrency_key, and no limit without one"),
     Setting("concurrency_rate_per_s", "concurrency_rate", Topic.QUEUEING,
             "Maximum of leases per second for --concurrency-key, on average.  [default: no limit]",
-            level=levels.LEVEL_4, zero="no limit"),
+            level=levels.KEY_RATE_LIMITS, zero="no limit"),
     Setting("dependencies.rule", "dependency_rule"),
     # The key itself is stored with the job, so that jobs with different keys share a profile.
-    Setting("key", "has_key", level=levels.LEVEL_4),
+    Setting("key", "has_key", level=levels.JOB_KEYS),
 )
 # fmt: on

@@ -21,6 +21,111 @@ RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_5
+# The level of an empty store, at which every log begins.
+FIRST = LEVEL_1
+
+# What differs between the levels: a name, the first level that has it, and what holds from that level on. Other modules
+# compare a level only with these names, as in `context.level >= levels.JOB_KEYS`.
+
+ALERTS = 2  # Alert rules and channels exist, and the nodes raise alerts.
+APPLY = 2  # `apply` and `ensure` exist.
+AUDIT_TRAIL = 2  # Changes are recorded in the audit trail.
+BATCHED_DEDUP_KEYS = 2  # One command claims and completes many dedup keys.
+BATCHED_NOTIFICATIONS = 2  # Downstream jobs learn of many successes at once.
+BULK_ACTIONS = 2  # Bulk actions exist.
+CHANGE_FEED = 2  # Changes are recorded as events.
+CLAMPED_RUN_TIMES = 2  # The times that a worker reports are clamped to its lease.
+CLOCK_REWIND = 2  # The replicated clock can be set back.
+DELAYS = 2  # Every node understands a job's delay, and the store records that the job had one.
+DRAINING_SESSIONS = 2  # A session records that its worker is draining.
+EXECUTION_INDEX = 2  # Executions are indexed for searches.
+FAILURE_BLOCKS = 2  # A Fail command groups the failures of one lease.
+HANDLER_ROUTING = 2  # An execution goes only to a worker that has its job's current handler.
+LEADER_START_TIME = 2  # The store records when the latest leader started.
+ORDERED_DEDUP_KEYS = 2  # Dedup keys are stored by their text, not by its hash.
+PACKED_CREATES = 2  # A CreateJobs command can carry its jobs as packed columns.
+PEER_HEALTH = 2  # Nodes report their health and HTTP address to each other.
+PINNED_NAMES = 2  # A request id remembers which job a name referred to.
+QUEUE_PAUSES = 2  # Queues can be paused.
+READY_TIMES = 2  # The ready queue stores when an execution became ready.
+RELAYED_CANCELS = 2  # A cancellation reaches a running handler through any node.
+SILENT_WORKER_TIMEOUTS = 2  # A run timeout that rules out a retry waits for the worker's next heartbeat.
+SORTED_DUE_ROWS = 2  # Fired jobs return to the due index in the order of their ids.
+STORED_COUNTS = 2  # The counts of paused jobs and dead letters are stored.
+SUSPECTS = 2  # Executions that may have crashed their worker run in isolation.
+SWEEP = 2  # Unused names, profiles and schedules are removed, and their ids are freed.
+TRACES = 2  # Jobs and executions keep their caller's trace context.
+VERIFICATION_TIME = 2  # The store records when the latest verification began.
+WORKFLOW_CHANGES = 2  # A whole workflow can be triggered, paused, resumed and cancelled.
+
+ALERT_DETAILS = 3  # An alert names its workflow step, and says why it ended.
+AUDIT_SUBJECTS = 3  # Audit records are also indexed by name, namespace and replaced job.
+BACKFILLS_END_WITH_JOB = 3  # Cancelling a job, or removing its schedule, cancels its backfills.
+BLOCKED_EVENTS = 3  # A job that becomes BLOCKED again has an event.
+BOUNDED_INSTANCE_SCANS = 3  # The instances of a downstream job are visited in slices.
+BULK_CANCEL_OF_DUE_JOBS = 3  # A bulk cancel of executions includes due jobs that have not fired.
+BULK_STEP_FILTERS = 3  # Bulk actions accept the filters `recurring` and `search_steps`.
+CANCELLED_REPLAYS_IGNORED = 3  # A cancelled replay does not replace the upstream's earlier outcome.
+CHANNEL_HEALTH = 3  # An alert channel has a health, which can defer or stop its deliveries.
+CHANNEL_SECRET_FILES = 3  # An alert channel can read its secret from a file.
+DECLARED_UPSTREAMS = 3  # `apply` remembers the names of upstreams, and the outcomes of removed ones.
+ENDED_SCHEDULES = 3  # `apply` accepts a schedule that has no further ticks.
+FAILURE_ALERTS_PER_JOB = 3  # The end of a failure alert depends on the job's other dead letters too.
+GRANTS = 3  # Grants and the access mode exist.
+INSTANCES_SET_ASIDE = 3  # An old instance that may still run is set aside, not dropped.
+NAME_HISTORY = 3  # The history of a name includes the jobs and workflows that had it before.
+NAMESPACE_LANES = 3  # A queue counts as shared even if its lanes have the same tenant.
+NAMESPACE_SESSIONS = 3  # A session can belong to a namespace, and then reports only on its own leases.
+NOTES = 3  # The output and progress of handlers are stored.
+OLDEST_RUN_FIRST = 3  # Rules visit a job's unfinished executions from the oldest to the newest.
+ON_TIME_TICKS_AFTER_PAUSE = 3  # A tick that was due during a pause runs if it is still on time.
+ONE_OFF_SUCCESSES_FIRST = 3  # Downstream jobs learn of one-off successes before recurring ones.
+OWN_PAYLOAD_TYPES = 3  # An execution's own payload has its own content type and origin.
+PAUSES_OF_IDLE_JOBS = 3  # UPSTREAM_FAILED and COMPLETED jobs can be paused.
+PENDING_UPSTREAM_OUTCOMES = 3  # An instance waits for an upstream's outcome that is still being propagated.
+QUEUE_HISTORY = 3  # The outcomes and timings of each queue are stored by time.
+RESULTS_KEPT_FOR_READERS = 3  # Retention keeps a result until the downstream jobs have read it.
+RETIREMENT = 3  # A replaced job finishes its runs, and their outcomes reach its downstream jobs.
+RETRY_NOW = 3  # A waiting retry can be started at once.
+SKIPS_REACH_DOWNSTREAMS = 3  # Downstream jobs learn of the ticks that an upstream skipped.
+SKIPS_WHILE_AWAITING_TICKS = 3  # A job that is stopped while it awaits ticks records the passed ones as skipped.
+SUPPRESSION = 3  # Jobs that an `apply` or a bulk action is about to end start no further runs.
+
+AUDITED_PAUSE_MIGRATION = 4  # The migration of paused workflows checks the audit trail.
+BATCHED_PRUNING = 4  # Pruning cancels the unstarted executions of all its jobs at once.
+BATCHED_SCHEDULES = 4  # A create stores its new schedules at once, and reuses unused tick tables.
+CHILDREN = 4  # Child jobs, waits and signals exist.
+CREDENTIAL_ALARMS = 4  # Unusable credentials and expiring grants raise alarms.
+DEDUP_WHILE_UNFINISHED = 4  # A dedup key can be kept for as long as its occurrence is unfinished.
+DEFAULT_TENANT_LIMIT = 4  # The limit for the tenant `*` is the default for every tenant.
+DUE_RANGES = 4  # The due index is stored as sorted arrays.
+ERROR_STEPS = 4  # The dependency rule ANY_FAILED exists.
+EXECUTION_BLOCKS = 4  # Commands work on batches of executions, and append them to the store.
+EXPIRY_INDEX = 4  # Retention finds expired rows through the expiry index.
+FAST_DIGEST = 4  # The digest is computed with XXH3, not SHA-256.
+FULL_HISTORY_SEARCH = 4  # Cancels and retirements search a job's whole history, in slices.
+GRANT_LIFECYCLE = 4  # Grants can be replaced, expired ones make room, and revoked tokens are remembered.
+INTERRUPTED_ATTEMPTS = 4  # An attempt that a stopping worker releases counts as interrupted, not snoozed.
+JOB_HEADS = 4  # The fields of a job that change at each tick are stored apart from its definition.
+JOB_KEYS = 4  # Jobs can have a key that makes them unique.
+KEY_RATE_LIMITS = 4  # A concurrency key can have a rate limit.
+LAST_ADMIN_GUARD = 4  # The state machine, not the serving node, protects the last admin.
+OUTAGE_LOOKBACK = 4  # After an outage, a tick table omits the ticks that no job needs.
+READY_BLOCKS = 4  # The ready queue is stored as appended ready blocks.
+RELEASE_AT_CLOSE = 4  # A session that closes cleanly releases its unstarted executions.
+REPLAYS_KEEP_PROGRESS = 4  # A replay can continue from the dead letter's last progress.
+REPORT_GRACE = 4  # A run timeout waits briefly for a late report.
+RESULT_ENCODINGS = 4  # A result's encoding is stored.
+SESSION_RESTRICTION = 4  # An open session can be restricted to a namespace.
+SPLIT_PROFILES = 4  # A profile is stored as three ids, and can be interned ahead of its create.
+STEP_SUCCESSORS = 4  # Every replaced workflow step is linked to its successor, for as long as that exists.
+TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
+
+CREATE_MANY = 5  # The single creates of a round share one command.
+LEASE_MANY = 5  # One command leases executions to many workers.
+OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
+START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
+TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

@@ -383,7 +383,7 @@ class Core:
         The worker may be connected to another node than the caller who cancels. Returns False at cluster level 1, which
         lacks this command.
         """
-        if self.machine.level < levels.LEVEL_2:
+        if self.machine.level < levels.RELAYED_CANCELS:
             return False
         # If the command is lost, the cancel times out, as it does when the worker does not respond.
         self.submit_nowait(command_pb2.Command(relay_cancel=relayed), 1, lambda _result: None)

@@ -19,8 +19,8 @@ from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2, report_pb2
+from raftsched.model import levels
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
-from raftsched.model.levels import LEVEL_2
 from raftsched.node import corruption_note
 from raftsched.node.alerts.alert_loop import AlertLoop
 from raftsched.node.chores import Chores
@@ -430,8 +430,8 @@ class Engine:
             worker_credit=min(self._dispatch_capacity, MAX_REPORTED_CREDIT),
             wall_ms=self.clock.own_wall_ms,
             verified=self._verified,
-            http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
-            health=self.health if self.machine.level >= LEVEL_2 else 0,
+            http_url=self._config.http.url if self.machine.level >= levels.PEER_HEALTH else "",
+            health=self.health if self.machine.level >= levels.PEER_HEALTH else 0,
             low_space_bytes=self.disk_watch.low_space_bytes,
             ports=own_ports(self._config, credentials),
             secret_ids=credentials.secret_ids,

@@ -38,7 +38,7 @@ class TimingsLoop:
             return
         self._not_before_s = now_s + EVERY_S
         buckets = self._timings.take()
-        if self._machine.level < levels.LEVEL_3:
+        if self._machine.level < levels.QUEUE_HISTORY:
             return
         for bucket_ms, by_queue in buckets.items():
             names = list(by_queue)

@@ -572,7 +572,7 @@ def _release_of(hello: peer_pb2.Hello) -> Release:
         return Release(
             hello.release[:_RELEASE_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.pins_level
         )
-    level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0
+    level = levels.FIRST if hello.version == levels.RELEASE_OF_LEVEL[levels.FIRST] else 0
     return Release(hello.version[:_RELEASE_NAME_MAX_LENGTH] or "of an unknown release", level, level)
 
 

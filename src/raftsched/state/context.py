@@ -152,8 +152,8 @@ class ApplyContext:
         self.level = level
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
         self.feed: Feed = feed(self.writer, self.catalog)
-        self.catalog.use_interner(Interner if level >= levels.LEVEL_4 else WholeProfileInterner)
-        self.due = DueIndex(self.writer) if level >= levels.LEVEL_4 else DueIndexOfLevel3(self.writer)
+        self.catalog.use_interner(Interner if level >= levels.SPLIT_PROFILES else WholeProfileInterner)
+        self.due = DueIndex(self.writer) if level >= levels.DUE_RANGES else DueIndexOfLevel3(self.writer)
         self.names: NameWriter = names(self.writer)
         self.executions: Executions = executions(self.writer, self.feed)
 

@@ -137,7 +137,7 @@ class Machine:
         self.rewind = context.rewind
         ready = context.ready.by_queue
         context.suspects.trim()
-        if context.level >= levels.LEVEL_4:
+        if context.level >= levels.EXECUTION_BLOCKS:
             context.executions.cache.fit(context.queues.total_ready + context.state.leased, context.state.executions)
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
@@ -212,7 +212,9 @@ class Machine:
             return ()
         if self._context.now_ms < decoded.now_ms < keys.MAX_MS:
             self._context.now_ms = decoded.now_ms
-        elif decoded.rewinds and 0 < decoded.now_ms < self._context.now_ms and self._context.level >= levels.LEVEL_2:
+        elif (
+            decoded.rewinds and 0 < decoded.now_ms < self._context.now_ms and self._context.level >= levels.CLOCK_REWIND
+        ):
             begin_rewind(self._context, decoded.now_ms)
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
@@ -243,11 +245,11 @@ class Machine:
                 raise InvalidField("names no operation that exists at this cluster level", field="op")
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
-            if command.audit.action and context.level >= levels.LEVEL_2:
+            if command.audit.action and context.level >= levels.AUDIT_TRAIL:
                 apply = partial(audit.apply_recorded, command, apply)
-            if command.session and context.level >= levels.LEVEL_3:
+            if command.session and context.level >= levels.NAMESPACE_SESSIONS:
                 apply = partial(own_leases.apply_for_session, command.session, apply)
-            if command.HasField("naming") and context.level >= levels.LEVEL_2:
+            if command.HasField("naming") and context.level >= levels.PINNED_NAMES:
                 apply = partial(pinned_names.apply_named, command.naming, apply)
             if command.HasField("once"):
                 result = request_ids.apply_once(command.once, apply, context, getattr(command, name))

@@ -492,7 +492,7 @@ class Store:
             with self._env.begin(write=True) as txn:
                 found = txn.get(meta_keys.META_FORMAT, db=meta)
                 if found is None and txn.get(meta_keys.META_STATE, db=meta) is None:
-                    txn.put(meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.LEVEL_1)), db=meta)
+                    txn.put(meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.FIRST)), db=meta)
                 else:
                     _check_format(self.path, txn, meta)
             self.tables = Tables(*(self._env.open_db(name.encode()) for name in TABLE_NAMES))

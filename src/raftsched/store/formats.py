@@ -11,11 +11,11 @@ _FORMAT_OF_LEVEL_1 = 4
 
 
 def format_of_level(level: int) -> int:
-    return level - levels.LEVEL_1 + _FORMAT_OF_LEVEL_1
+    return level - levels.FIRST + _FORMAT_OF_LEVEL_1
 
 
 def level_of_format(number: int) -> int:
-    return number - _FORMAT_OF_LEVEL_1 + levels.LEVEL_1
+    return number - _FORMAT_OF_LEVEL_1 + levels.FIRST
 
 
 def check_level(subject: object, level: int, release: str) -> None:

@@ -59,7 +59,7 @@ class Writer:
 
     def _new_hash(self) -> _Hash:
         """Picks the function by the store's level. An entry that raises the level is thus hashed with the old one."""
-        return xxhash.xxh3_128() if level_of(self) >= levels.LEVEL_4 else hashlib.sha256()
+        return xxhash.xxh3_128() if level_of(self) >= levels.FAST_DIGEST else hashlib.sha256()
 
     def allow_preemption(self) -> None:
         """Call it in a long loop that does not access the store; see `Store.preempt`."""

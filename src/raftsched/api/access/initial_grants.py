@@ -60,7 +60,7 @@ class InitialGrants:
     async def _create(self) -> None:
         while not self._has_access_mode():
             try:
-                if self._core.machine.level >= levels.LEVEL_3:
+                if self._core.machine.level >= levels.GRANTS:
                     await self._submit_all()
                     return
             except (RaftschedError, TimeoutError) as error:

@@ -50,7 +50,9 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if (own := _namespace_admin(context)) is not None:
             grant_changes.keep_within(put.grant, own)
         if request.replace or request.reinstate:
-            await require_level(levels.LEVEL_4, self._gate, context, "replace" if request.replace else "reinstate")
+            await require_level(
+                levels.GRANT_LIFECYCLE, self._gate, context, "replace" if request.replace else "reinstate"
+            )
         if await self._state_to_check(context) is None:
             # At level 3 the whole command becomes the stored row, so it must have no field that 0.3.0 lacks.
             put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
@@ -174,11 +176,11 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
 
         Raises NodeTooOld below level 3.
         """
-        await require_level(levels.LEVEL_3, self._gate, context)
-        if self._gate.core.machine.level < levels.LEVEL_4:
+        await require_level(levels.GRANTS, self._gate, context)
+        if self._gate.core.machine.level < levels.LAST_ADMIN_GUARD:
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         machine = self._gate.core.machine
-        return machine.access if machine.level < levels.LEVEL_4 else None
+        return machine.access if machine.level < levels.LAST_ADMIN_GUARD else None
 
     async def _submit(
         self,

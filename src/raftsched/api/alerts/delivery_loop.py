@@ -162,7 +162,7 @@ class DeliveryLoop:
             if not outcome.is_final and delivery.type != alerts.TEST and delivery.attempt_count < len(RETRY_DELAYS_S):
                 record.retry_after_ms = max(1000 * RETRY_DELAYS_S[delivery.attempt_count], outcome.asked_ms)
         with self._core.store.read() as view:
-            keeps_health = level_of(view) >= levels.LEVEL_3
+            keeps_health = level_of(view) >= levels.CHANNEL_HEALTH
         if keeps_health:
             record.channel_state, record.channel_digest = outcome.channel_state, alert_rows.channel_digest(channel)
             own_ms = 1000 * BUSY_DELAYS_S[min(failures, len(BUSY_DELAYS_S) - 1)]

@@ -100,7 +100,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     ) -> alert_pb2.PutAlertChannelResponse:
         check_channel(request.channel, self._settings)
         if request.channel.secret_file:
-            await require_level(levels.LEVEL_3, self._gate, context, "channel.secret_file")
+            await require_level(levels.CHANNEL_SECRET_FILES, self._gate, context, "channel.secret_file")
         put = alerting_pb2.PutAlertChannel(channel=request.channel)
         put.channel.ClearField("health")
         command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))
@@ -149,7 +149,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
 
     async def _change(self, command: Command, context: RpcContext) -> int:
         """Submits a command, and returns the log index for the response."""
-        await require_level(levels.LEVEL_2, self._gate, context)
+        await require_level(levels.ALERTS, self._gate, context)
         await self._gate.submit(command, context)
         return self._gate.response_index
 

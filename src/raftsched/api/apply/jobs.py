@@ -64,7 +64,7 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
         plan.is_draft = bool(upstreams.coming)
         ctx.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs, rule=job.dependencies.rule)
     plan.keep_times([asked])
-    if ctx.level >= levels.LEVEL_3 and names != plan.declared.upstream_names:
+    if ctx.level >= levels.DECLARED_UPSTREAMS and names != plan.declared.upstream_names:
         plan.declared.upstream_names[:], plan.writes = names, True
     return plan.finish(ctx)
 
@@ -114,7 +114,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
             plan.change.pauses.add(note=stored.pause_note)
     elif compared.differences:
         plan.change.updates.append(compared.update(ctx))
-        if not recurs(job) and compared.changes_schedule and ctx.level >= levels.LEVEL_3:
+        if not recurs(job) and compared.changes_schedule and ctx.level >= levels.BACKFILLS_END_WITH_JOB:
             plan.result.differences.extend(_lost_backfill(stored, ctx))
 
 

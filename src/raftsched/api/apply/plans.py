@@ -82,7 +82,7 @@ class PlanContext:
 
         Below level 3, it is an error.
         """
-        return self.level >= levels.LEVEL_3
+        return self.level >= levels.ENDED_SCHEDULES
 
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":

@@ -264,7 +264,9 @@ def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
         plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
     if stored is None or plan.result.differences:
         plan.change.put_limit.CopyFrom(put)
-        is_default = keys.limit(put.scope, put.name) == DEFAULT_KEY and level_of(ctx.view) >= levels.LEVEL_4
+        is_default = (
+            keys.limit(put.scope, put.name) == DEFAULT_KEY and level_of(ctx.view) >= levels.DEFAULT_TENANT_LIMIT
+        )
         if is_default and stored is not None and not LimitRow.unpack(stored).is_default:
             plan.result.differences.append(differences.difference("applies_to", "the tenant *", "each tenant"))
     return plan.finish(ctx)

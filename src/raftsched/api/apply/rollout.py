@@ -83,7 +83,7 @@ class Rollout:
         planned = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda one: one[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
-        if len(planned) < 2 or ctx.level < levels.LEVEL_3:
+        if len(planned) < 2 or ctx.level < levels.SUPPRESSION:
             return planned, []
         # Workflows need no suppression: their steps depend only on each other, and are retired in one command.
         singles = [plan for _, plan in planned if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]

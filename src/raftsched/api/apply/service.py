@@ -45,7 +45,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             raise InvalidField("empty; only an application can prune or take over resources", field="application")
         if request.HasField("request_id"):
             validate.check_request_id(request.request_id)
-        await require_level(levels.LEVEL_2, self._gate, context)
+        await require_level(levels.APPLY, self._gate, context)
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()
         return apply_pb2.ApplyResponse(results=results, index=self._gate.response_index)
 

@@ -73,7 +73,7 @@ def find_upstreams(
         if not number:
             number = keys.MAX_ID - place
             found.coming[number] = name
-        elif upstream is not None and upstream.ended is not None and ctx.level >= levels.LEVEL_3:
+        elif upstream is not None and upstream.ended is not None and ctx.level >= levels.DECLARED_UPSTREAMS:
             found.removed[number] = upstream.ended
         found.recurs |= upstream is not None and upstream.recurs
         found.job.dependencies.job_ids.append(number)

@@ -163,8 +163,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         if action.keep_progress:
-            await require_level(levels.LEVEL_4, self._gate, context, "action.keep_progress")
-        await require_level(levels.LEVEL_2, self._gate, context)
+            await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "action.keep_progress")
+        await require_level(levels.BULK_ACTIONS, self._gate, context)
         with self._core.store.read() as view:
             # Check for a retry before resolving the filter, since the names in it may no longer exist.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
@@ -324,7 +324,9 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
     """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
     for field, _ in getattr(action, _filter_field(action)).ListFields():
         if field.name in _FILTERS_OF_LEVEL_3:
-            levels.require(levels.LEVEL_3, level_of(view), field=f"action.{_filter_field(action)}.{field.name}")
+            levels.require(
+                levels.BULK_STEP_FILTERS, level_of(view), field=f"action.{_filter_field(action)}.{field.name}"
+            )
     with _naming_fields_of(action):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))

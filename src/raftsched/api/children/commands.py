@@ -56,7 +56,7 @@ def page_of(jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int) ->
         except InvalidField as error:
             error.field = f"jobs[{number}].{error.field}"
             raise
-    create = convert_request(batch, now_ms, no_calendar, level=levels.LEVEL_4).create_jobs
+    create = convert_request(batch, now_ms, no_calendar, level=levels.CHILDREN).create_jobs
     # A repeated page is recognized by its spawn and offset, not by an idempotency key.
     create.key_namespace, create.key, create.fingerprint = "", "", b""
     return create

@@ -36,7 +36,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.SpawnChildrenRequest, context: RpcContext
     ) -> child_pb2.SpawnChildrenResponse:
         command, jobs = commands.spawn_command(request), request.jobs
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.CHILDREN, self._gate, context)
         if jobs:
             parent = await self._parent(request, context)
             command.trace = parent.trace
@@ -68,7 +68,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
 
     async def CheckWait(self, request: child_pb2.CheckWaitRequest, context: RpcContext) -> child_pb2.CheckWaitResponse:
         command = commands.wait_command(request)
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.CHILDREN, self._gate, context)
         checked = await self._gate.submit(command, context)
         assert isinstance(checked, WaitChecked)
         return child_pb2.CheckWaitResponse(
@@ -83,7 +83,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.CancelChildrenRequest, context: RpcContext
     ) -> child_pb2.CancelChildrenResponse:
         command = commands.cancel_command(request)
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.CHILDREN, self._gate, context)
         await self._gate.submit(command, context)
         return child_pb2.CancelChildrenResponse(index=self._gate.response_index)
 
@@ -96,7 +96,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         start = paging.pair or (0, 0)
         if max(start) > limits.CHILDREN_MAX:
             raise InvalidField("The page token does not come from an earlier response.", field="page_token")
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.CHILDREN, self._gate, context)
 
         def read(view: View) -> child_pb2.ListChildrenResponse:
             page = list_children(
@@ -137,7 +137,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
 
     async def SignalJob(self, request: child_pb2.SignalJobRequest, context: RpcContext) -> child_pb2.SignalJobResponse:
         command = commands.signal_command(request)
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.CHILDREN, self._gate, context)
         if not request.execution_id:
             await resolve_job(self._gate, request, "id", context)
             command.signal_job.job = request.id

@@ -252,7 +252,7 @@ async def _change_member(
     core = gate.core
     address = request.address if isinstance(request, cluster_pb2.AddNodeRequest) else ""
     announce = command_pb2.AnnounceMember(node=request.id, address=address, once=once(request, "node", request.id))
-    if core.machine.level >= levels.LEVEL_2:
+    if core.machine.level >= levels.AUDIT_TRAIL:
         announce.record.CopyFrom(_audit_record("node.add" if address else "node.remove", request.id, context, address))
         for peer in (await core.status()).peers:
             announce.known.members.add(node=peer.node_id, address=peer.address)
@@ -276,7 +276,7 @@ async def _transfer_leadership(
         request.request_id = str(uuid.uuid4())
     named = once(request, "leader")
     assert named is not None
-    is_recorded = core.machine.level >= levels.LEVEL_2
+    is_recorded = core.machine.level >= levels.AUDIT_TRAIL
     is_repeated = False
     if is_recorded:
         await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)

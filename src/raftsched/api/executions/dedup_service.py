@@ -79,7 +79,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command.
         """
         completions, claims = command.change_keys.completions, command.change_keys.claims
-        if self._gate.core.machine.level >= levels.LEVEL_2:
+        if self._gate.core.machine.level >= levels.BATCHED_DEDUP_KEYS:
             changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
             assert isinstance(changed, KeysChanged)
             return changed.results
@@ -117,7 +117,7 @@ def _claim_command(
             request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
         )
     if is_kept := request.keep_while_unfinished:
-        levels.require(levels.LEVEL_4, level, field="keep_while_unfinished")
+        levels.require(levels.DEDUP_WHILE_UNFINISHED, level, field="keep_while_unfinished")
     return make(
         namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms, keep_while_unfinished=is_kept
     )

@@ -96,7 +96,7 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         """Returns the stream's starting position and its resolved filter."""
         if not self._has_leader():
             raise NoQuorum()
-        await require_level(levels.LEVEL_2, self._gate, context)
+        await require_level(levels.CHANGE_FEED, self._gate, context)
         # The read must be linearizable. Otherwise, if the client's position were ahead of this node, the node could not
         # know whether it is merely lagging, or whether the position comes from another cluster and must be refused.
         current = job_pb2.ReadOptions(linearizable=True)

@@ -112,7 +112,7 @@ class ResultWaits:
             if (ended := [*wait.find_ended(reader, stale)]) or is_last:
                 return wait.response(reader, ended, view.state().applied_index)
         # Level 1 has no events.
-        if reader.saw_replay or self._core.machine.level < levels.LEVEL_2:
+        if reader.saw_replay or self._core.machine.level < levels.CHANGE_FEED:
             self._polled.add(wait)
         return None
 

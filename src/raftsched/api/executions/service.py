@@ -212,7 +212,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.RetryExecutionResponse:
         check_id(request.id)
         command = command_pb2.Command(retry_now=command_pb2.RetryNow(execution=request.id, key=_checked_key(request)))
-        await require_level(levels.LEVEL_3, self._gate, context)
+        await require_level(levels.RETRY_NOW, self._gate, context)
         _, record = await self._gate.submit_and_read(command, lambda view, _: get_execution(view, request.id), context)
         if record is None:
             raise ExecutionNotFound(execution_id=str(request.id))
@@ -225,7 +225,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.RetryJobResponse:
         key, by_name = _checked_key(request), request.HasField("job_name")
         naming = await resolve_job(self._gate, request, "job_id", context)
-        await require_level(levels.LEVEL_3, self._gate, context)
+        await require_level(levels.RETRY_NOW, self._gate, context)
         retry = command_pb2.RetryNow(job=request.job_id, key=key, by_name=by_name)
         retried = await self._gate.submit(command_pb2.Command(retry_now=retry, naming=naming), context)
         assert isinstance(retried, Retried)
@@ -236,7 +236,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
         if request.keep_progress:
-            await require_level(levels.LEVEL_4, self._gate, context, "keep_progress")
+            await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "keep_progress")
         replay = command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(ids), keep_progress=request.keep_progress)
         command = command_pb2.Command(replay_dead_letters=replay)
         replayed = await self._gate.submit(command, context, ops=len(ids))

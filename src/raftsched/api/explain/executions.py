@@ -76,7 +76,7 @@ def _awaiting_retry(
     row = record.row
     overdue = f"now, and has waited {rough_duration(max(0, ctx.now_ms - row.changed_ms))} to be fired"
     when = f"on {ctx.ahead(row.changed_ms)}" if row.changed_ms > ctx.now_ms else overdue
-    can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.LEVEL_3
+    can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.RETRY_NOW
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
         is_interrupted = any(latest.is_interrupted for latest in attempts_of(ctx.view, record)[-1:])

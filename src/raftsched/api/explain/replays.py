@@ -44,9 +44,9 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if record.children and record.children.failed:
         remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
         return remedy, f"execution tree {record.id} --failed"
-    if level_of(ctx.view) >= levels.LEVEL_4 and last_progress(ctx.view, record.id) is not None:
+    if level_of(ctx.view) >= levels.REPLAYS_KEEP_PROGRESS and last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
-    if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.LEVEL_2:
+    if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
     refusing = _jobs_of_unreplayable(ctx, ctx.profile(row.profile).message.namespace, record.failure.id)

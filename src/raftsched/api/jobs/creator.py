@@ -136,7 +136,7 @@ class Creator:
         """Waits for the level of job keys, and returns the queues to which the caller's keys are restricted."""
         # If the level stays too low, the gate refuses only the commands with keys.
         with suppress(NodeTooOld):
-            await require_level(levels.LEVEL_4, self._gate, context)
+            await require_level(levels.JOB_KEYS, self._gate, context)
         return await allowed_queues(self._gate, context, jobs)
 
     async def _respond(

@@ -59,7 +59,7 @@ def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], j
 
 def _is_of_level_1(view: View, job_id: int) -> bool:
     last_id = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1) or b"")
-    return level_of(view) < levels.LEVEL_2 or job_id <= last_id
+    return level_of(view) < levels.DELAYS or job_id <= last_id
 
 
 def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:

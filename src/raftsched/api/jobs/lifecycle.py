@@ -185,7 +185,7 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
         if not request.HasField("payload"):
             raise InvalidField("describes the trigger's payload; give a payload too", field="content_type")
         check_content_type(request.content_type)
-        await require_level(levels.LEVEL_3, gate, context, "content_type")
+        await require_level(levels.OWN_PAYLOAD_TYPES, gate, context, "content_type")
         return request.content_type
     if not (request.derived_content_type and request.HasField("payload")):
         return ""
@@ -193,7 +193,7 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
 
     def read_view(view: View) -> str:
         job = get_job(view, request.id)
-        if job is None or gate.core.machine.level < levels.LEVEL_3:
+        if job is None or gate.core.machine.level < levels.OWN_PAYLOAD_TYPES:
             return ""
         return content_types.override_content_type(
             job.profile.content_type, request.derived_content_type, request.payload

@@ -104,7 +104,7 @@ async def _look_up(
     `fields` maps each name to its field path, for errors.
     """
     if request_id := getattr(request, "request_id", ""):
-        await require_level(levels.LEVEL_2, gate, context)
+        await require_level(levels.PINNED_NAMES, gate, context)
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
 
     def read_view() -> tuple[dict[Name, int], command_pb2.Naming | None]:

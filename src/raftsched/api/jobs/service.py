@@ -179,7 +179,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
     ) -> job_pb2.CancelJobsByKeyResponse:
         command = cancel_command(request, key_of(request))
-        await require_level(levels.LEVEL_4, self._gate, context)
+        await require_level(levels.JOB_KEYS, self._gate, context)
         command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
         cancelled = await self._gate.submit(command, context)
         assert isinstance(cancelled, JobsCancelled)

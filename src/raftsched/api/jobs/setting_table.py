@@ -21,7 +21,7 @@ from raftsched.v1 import job_pb2
 
 _CHECKED = [setting for setting in SETTINGS if setting.bounds or setting.not_for]
 _BOUNDED = [(setting.name, setting.stored) for setting in SETTINGS if setting.bounds]
-_NEWEST_LEVEL = max(levels.LEVEL_4, *(setting.level for setting in SETTINGS))
+_NEWEST_LEVEL = max(levels.ERROR_STEPS, *(setting.level for setting in SETTINGS))
 
 
 def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind: JobKind) -> None:
@@ -60,7 +60,7 @@ def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None
     try:
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             if profile.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED:
-                levels.require(levels.LEVEL_4, level, field="dependencies.rule")
+                levels.require(levels.ERROR_STEPS, level, field="dependencies.rule")
             for setting in SETTINGS:
                 if getattr(profile, setting.stored):
                     levels.require(setting.level, level, field=setting.name)

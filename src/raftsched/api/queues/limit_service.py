@@ -141,7 +141,7 @@ def _token(view: View, last: LimitRecord) -> str:
     At cluster level 1, the token has the number under which the limit's name is stored. From level 2 on it has the name
     itself, because that number may be freed if the limit is deleted between two pages.
     """
-    if level_of(view) < levels.LEVEL_2:
+    if level_of(view) < levels.SWEEP:
         return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)
     return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
 

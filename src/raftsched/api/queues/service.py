@@ -75,7 +75,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.GetQueueHistoryRequest, context: RpcContext
     ) -> queue_pb2.GetQueueHistoryResponse:
         check_queue(request.name, "name")
-        await require_level(levels.LEVEL_3, self._gate, context, "name")
+        await require_level(levels.QUEUE_HISTORY, self._gate, context, "name")
 
         def read_view(view: View) -> queue_pb2.GetQueueHistoryResponse:
             buckets = queue_history(view, request.name, self._now_ms())
@@ -140,7 +140,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
     ) -> queue_pb2.PauseQueueResponse:
         check_queue(request.name, "name")
-        await require_level(levels.LEVEL_2, self._gate, context, "name")
+        await require_level(levels.QUEUE_PAUSES, self._gate, context, "name")
         check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         pause = command_pb2.PauseQueue(queue=request.name, note=request.note)
         await self._gate.submit(
@@ -152,7 +152,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
     ) -> queue_pb2.ResumeQueueResponse:
         check_queue(request.name, "name")
-        await require_level(levels.LEVEL_2, self._gate, context, "name")
+        await require_level(levels.QUEUE_PAUSES, self._gate, context, "name")
         resume = command_pb2.ResumeQueue(queue=request.name)
         await self._gate.submit(
             command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context

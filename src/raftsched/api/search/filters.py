@@ -104,6 +104,6 @@ def _check_known(view: View, wanted: JobFilter | ExecutionFilter) -> None:
     interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
     interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")
     if parent := wanted.parent_job_id:
-        levels.require(levels.LEVEL_4, level_of(view), field="filter.parent_job_id")
+        levels.require(levels.CHILDREN, level_of(view), field="filter.parent_job_id")
         if job_table.get(view, keys.pack_id(parent)) is None:
             raise JobNotFound(field="filter.parent_job_id", job_id=str(parent))

@@ -28,7 +28,7 @@ def jobs_to_page(view: View, request: PagedRequest, namespace: str, name: str) -
     The job at which the previous page stopped is included even if it has lost the name since. Below cluster level 3,
     returns no ids, so that `page_across` lists only the current job.
     """
-    if level_of(view) < levels.LEVEL_3:
+    if level_of(view) < levels.NAME_HISTORY:
         return set()
     begun = get_job(view, int(token[1])) if (token := _TOKEN.fullmatch(request.page_token)) else None
     stays = {begun.id} if begun and begun.profile.namespace == (namespace or DEFAULT_NAME) else set()

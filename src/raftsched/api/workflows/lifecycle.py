@@ -83,7 +83,7 @@ class WorkflowLifecycle:
         key = workflow_key(request)
         request_id = key_of(request)
         validate.check_request_id(request_id)
-        await require_level(levels.LEVEL_2, self._gate, context)
+        await require_level(levels.WORKFLOW_CHANGES, self._gate, context)
         trigger = command_pb2.TriggerWorkflow(workflow=key, key=request_id, ignore_overlap=request.ignore_overlap)
         started = await self._gate.submit(command_pb2.Command(trigger_workflow=trigger), context)
         assert isinstance(started, WorkflowChanged)
@@ -103,7 +103,7 @@ class WorkflowLifecycle:
             change_workflow=command_pb2.ChangeWorkflow(workflow=key, action=action, note=note),
             once=once(request, "workflow", key.id, key.namespace, key.name),
         )
-        await require_level(levels.LEVEL_2, self._gate, context)
+        await require_level(levels.WORKFLOW_CHANGES, self._gate, context)
         result = await self._gate.submit(command, context)
         if isinstance(result, WorkflowChanged):
             await wait_for_operations(self._gate, result.workflow, context)

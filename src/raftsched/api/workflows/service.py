@@ -47,7 +47,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
             refuse_unknown_fields(request)
             command = create_workflow_command(request.nodes, request_id, now_ms, find)
-            if self._core.machine.level < levels.LEVEL_2 and any(delays.has_any(node.job) for node in request.nodes):
+            if self._core.machine.level < levels.DELAYS and any(delays.has_any(node.job) for node in request.nodes):
                 # The state machine recognizes a retry by the request's hash (its fingerprint). At cluster level 1, a
                 # retry may reach a node of release 0.1.0, which does not support delays, so the client sends it
                 # absolute times. Hash the absolute times here too, so that such a retry can match.

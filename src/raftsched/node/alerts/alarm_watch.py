@@ -98,7 +98,7 @@ class AlarmWatch:
             expiry = datetime.fromtimestamp(first.expires_ms // 1000, UTC)
             message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
             yield Alert(kind=alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING, node=node, message=message)
-        if self._machine.level >= levels.LEVEL_4 and (problems := self._credential_problems()):
+        if self._machine.level >= levels.CREDENTIAL_ALARMS and (problems := self._credential_problems()):
             message = f"Node {node} cannot use its credentials: {'. '.join(map(str, problems))}."
             yield Alert(kind=alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE, node=node, message=message)
 
@@ -130,7 +130,7 @@ class AlarmWatch:
         both groups the longest-lived come first. Otherwise many short-lived tokens could hide the expiry of a token
         that somebody has to rotate by hand.
         """
-        if self._machine.level < levels.LEVEL_4:
+        if self._machine.level < levels.CREDENTIAL_ALARMS:
             return
         longest_ms = self._settings.certificate_notice_ms
         due: list[tuple[tuple[bool, int], access_pb2.Grant]] = []

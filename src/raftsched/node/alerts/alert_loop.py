@@ -67,7 +67,7 @@ class AlertLoop:
             return None
         if now_s >= self._poll_at_s:
             self._is_busy = False
-            if self._machine.level >= levels.LEVEL_2:
+            if self._machine.level >= levels.ALERTS:
                 self._run_watches(now_s)
             self._poll_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else CHECK_EVERY_S)
         return self._poll_at_s - now_s if self._is_busy else None

@@ -72,7 +72,7 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
     """Sets LEASED executions to RUNNING. Raises InvalidField."""
     check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
-    blocks, has_own_times = command.blocks[:], context.level >= levels.LEVEL_5
+    blocks, has_own_times = command.blocks[:], context.level >= levels.START_TIME_PER_LEASE
     times_ms = [(has_own_times and block.started_ms) or command.started_ms for block in blocks]
     for time_ms in times_ms:
         check_time(time_ms, "blocks.started_ms")
@@ -115,7 +115,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
 def checked_results(context: ApplyContext, command: command_pb2.Ack) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported = [block.results[:] for block in command.blocks]
-    has_encodings = context.level >= levels.LEVEL_4
+    has_encodings = context.level >= levels.RESULT_ENCODINGS
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
         check_column(block.executions, f"{field}.executions")

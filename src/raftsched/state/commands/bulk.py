@@ -102,7 +102,7 @@ def apply_bulk_slice(context: ApplyContext, command: command_pb2.BulkSlice) -> D
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
         return _slice_of_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
-    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.LEVEL_3, stored.suppressed_workflow
+    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.SUPPRESSION, stored.suppressed_workflow
     namespaces: set[str] = set()
     for count, item in enumerate(command.items):
         if budget.is_spent or count == SLICE_ITEMS:
@@ -301,7 +301,7 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
     if not action.HasField("due_jobs"):
         return
     due, field = action.due_jobs, "action.due_jobs"
-    levels.require(levels.LEVEL_3, level, field=field)
+    levels.require(levels.BULK_CANCEL_OF_DUE_JOBS, level, field=field)
     if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
         raise InvalidField("is only for CANCEL_EXECUTIONS", field=field)
     is_time = 0 <= due.due_time.seconds < _LAST_SECOND and 0 <= due.due_time.nanos < 1_000_000_000

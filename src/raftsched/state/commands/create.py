@@ -143,7 +143,7 @@ def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProf
 
 
 def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:
-    if command.jobs or context.level < levels.LEVEL_2:
+    if command.jobs or context.level < levels.PACKED_CREATES:
         return columns(context.writer, command)
     if any(profile.dependency_rule for profile in profiles):
         raise InvalidField("cannot contain jobs with upstreams; list those in the field `jobs`", field="packed")

@@ -48,7 +48,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             replays[execution_key] = old.replayed_as
             continue
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
-        if command.keep_progress and context.level >= levels.LEVEL_4:
+        if command.keep_progress and context.level >= levels.REPLAYS_KEEP_PROGRESS:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
         cancel_now(context, [packed_job], worker_pb2.CANCEL_REASON_REPLACED)
@@ -180,7 +180,7 @@ def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
     From level 3 on, it does so only if that payload was given in a trigger, a manual run of the job.
     """
     flags = execution_row[rows.EXECUTION_CAUSE]
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.OWN_PAYLOAD_TYPES:
         return bool(flags & rows.OWN_PAYLOAD)
     # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
     # flag OLD_PAYLOAD identifies such a copy, but levels 1 and 2 did not set it. Their rows are recognised by the cause

@@ -98,7 +98,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     compaction.advance_if_due(context)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
-        grace_ms = command.grace_ms if context.level >= levels.LEVEL_5 else 0
+        grace_ms = command.grace_ms if context.level >= levels.OVERLOAD_GRACE else 0
         for key in _expired(context, keys.SESSION_EXPIRY, limit, grace_ms):
             if budget.is_spent:
                 break
@@ -148,7 +148,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
     ]
     if not over:
         return
-    is_silent = context.level >= levels.LEVEL_2 and context.sessions[session].renewed_ms < time_ms
+    is_silent = context.level >= levels.SILENT_WORKER_TIMEOUTS and context.sessions[session].renewed_ms < time_ms
     if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
         # The worker has sent no heartbeat since the timeout expired, and the timeout would rule out a retry. Another
         # job may have crashed the worker, so the decision is deferred. If a heartbeat arrives, the attempt really ran
@@ -158,7 +158,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.EXECUTION_BLOCKS:
         ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
         batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
         # Few rows are written for a whole lease block, but each execution counts against the command's budget.
@@ -180,7 +180,7 @@ def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: byt
 
 
 def _report_grace_ms(context: ApplyContext) -> int:
-    return REPORT_GRACE_MS if context.level >= levels.LEVEL_4 else 0
+    return REPORT_GRACE_MS if context.level >= levels.REPORT_GRACE else 0
 
 
 def _expired(context: ApplyContext, kind: int, limit: int, grace_ms: int = 0) -> list[bytes]:

@@ -64,7 +64,7 @@ class _Changes:
         ):
             return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
         expiry_ms, occurrence = context.now_ms + keep_ms, b""
-        if command.keep_while_unfinished and context.level >= levels.LEVEL_4:
+        if command.keep_while_unfinished and context.level >= levels.DEDUP_WHILE_UNFINISHED:
             (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
             occurrence = execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
         self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, False, b"", occurrence)

@@ -96,7 +96,7 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
     workflows had the name before it.
     """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
-    if context.level >= levels.LEVEL_3 and not is_created and writer.get(table, key) is None:
+    if context.level >= levels.NAME_HISTORY and not is_created and writer.get(table, key) is None:
         writer.put(table, declared_keys.adopted(declared.id), id_columns.pack_ids((context.state.jobs, context.token)))
     named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
     writer.put(table, key, named.SerializeToString())

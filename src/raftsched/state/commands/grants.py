@@ -46,10 +46,10 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
         raise InvalidField(f"is the hash of {what}; make a new token", field="token_sha256")
     is_full = old is None and len(access.by_name) >= grants.GRANTS_MAX
-    if is_full and (context.level < levels.LEVEL_4 or not forget_expired(context, context.now_ms, 1)):
+    if is_full and (context.level < levels.GRANT_LIFECYCLE or not forget_expired(context, context.now_ms, 1)):
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     command.grant.create_time.FromMilliseconds(context.now_ms)
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.GRANT_LIFECYCLE:
         _store(context, command)
         return Done()
     new = grants_pb2.PutGrant(grant=command.grant, token_sha256=token)
@@ -79,7 +79,7 @@ def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -
     stored = others.pop(command.name, None)
     if stored is None or command.namespace not in ("", stored.grant.namespace):
         raise GrantNotFound(field="name")
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.LAST_ADMIN_GUARD:
         grant_changes.check_revocation(context.access.by_name, context.access.mode, command, context.now_ms)
         former = grants_pb2.PutGrant(grant=stored.grant)
         former.grant.create_time.FromMilliseconds(context.now_ms)
@@ -93,7 +93,7 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
     """Sets whether roles are ignored, only observed, or enforced. Raises InvalidField."""
     if not command.mode or command.mode not in access_pb2.AccessMode.values():
         raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.LAST_ADMIN_GUARD:
         grant_changes.check_mode_change(context.access.by_name, context.access.mode, command, context.now_ms)
     if command.mode != context.access.mode:
         context.writer.put(context.tables.meta, meta_keys.META_ACCESS_MODE, bytes((command.mode,)))
@@ -129,7 +129,7 @@ def _check(command: grants_pb2.PutGrant) -> None:
 def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, stored: grants_pb2.PutGrant) -> None:
     """Raises NameTaken unless the command asks for a replacement or `stored` has expired. Raises PermissionDenied."""
     old = stored.grant
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.GRANT_LIFECYCLE:
         raise NameTaken(f"A grant has the name {old.name!r}; revoke it, or choose another name.", field="grant.name")
     if not command.replace and not grants.has_expired(old, context.now_ms):
         raise NameTaken(f"A grant has the name {old.name!r}; replace it, or choose another name.", field="grant.name")

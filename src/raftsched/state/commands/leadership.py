@@ -18,7 +18,7 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
         raise InvalidField(f"must be 0–{limits.HOUR_MS:,} ms", field="session_grace_ms")
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
-    if context.level >= levels.LEVEL_2:
+    if context.level >= levels.LEADER_START_TIME:
         context.writer.put(context.tables.meta, meta_keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
     return Done()
 

@@ -216,7 +216,7 @@ def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]
     if context.suspects.runs_alone(session):
         return []
     suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
-    max_size = MAX_EXECUTIONS if context.level >= levels.LEVEL_4 else _MAX_EXECUTIONS_BEFORE_LEVEL_4
+    max_size = MAX_EXECUTIONS if context.level >= levels.EXECUTION_BLOCKS else _MAX_EXECUTIONS_BEFORE_LEVEL_4
     return [*suspects, (context.ready, max_size)]
 
 
@@ -248,7 +248,7 @@ def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
 
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
     found = context.executions.read(arrays.ints(selected))
-    if not arrays.all_true(is_in(found, LEASE)):
+    if np.count_nonzero(is_in(found, LEASE)) < len(found):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 

@@ -50,7 +50,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             writer, workflow
         )
         is_paused = is_idle and workflows.has_only_paused_steps(context, workflow)
-        if is_paused and context.level >= levels.LEVEL_4:
+        if is_paused and context.level >= levels.AUDITED_PAUSE_MIGRATION:
             actions = _latest_actions(context, workflow)
             units += len(actions)
             # Without a record, as after its retention, the steps stay as they were at level 2.

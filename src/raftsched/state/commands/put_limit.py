@@ -43,7 +43,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     value = context.writer.get(context.tables.limits, key)
     if value is None and len(context.limits) >= limits.LIMITS_MAX:
         raise InvalidField(f"there are {limits.LIMITS_MAX:,} limits already; delete one first", field="limit")
-    if key == DEFAULT_KEY and context.level >= levels.LEVEL_4:
+    if key == DEFAULT_KEY and context.level >= levels.DEFAULT_TENANT_LIMIT:
         return _put_default(context, command, value)
     kind, slot_of = _SCOPES[command.scope]
     number = context.catalog.intern(kind, command.name)

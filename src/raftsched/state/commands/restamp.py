@@ -65,7 +65,7 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
     writer.put(tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
     schedules.request_stamping(context, schedule)
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.TRIM_AT_RESTAMP:
         # If a calendar changes often, its schedules never run out of ticks, so no ExtendTicks would trim them.
         schedules.trim(context, schedule)
     return Done()

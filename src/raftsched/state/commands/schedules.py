@@ -35,7 +35,9 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     Does nothing if no job uses the schedule, or if the command is stale: the table is final, does not end at the
     command's `after_ms`, or was computed from other versions of the tz database or calendars than the new ticks.
     """
-    first_ms = [command.before_omitted_ms] if command.before_omitted_ms and context.level >= levels.LEVEL_4 else []
+    first_ms = (
+        [command.before_omitted_ms] if command.before_omitted_ms and context.level >= levels.OUTAGE_LOOKBACK else []
+    )
     check_ticks([*first_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
         raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
@@ -132,7 +134,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             if not is_paused:
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
-            elif context.level >= levels.LEVEL_4:
+            elif context.level >= levels.OUTAGE_LOOKBACK:
                 # Correct the saved sequence number of the job's next tick. The pause assumed that this tick directly
                 # follows the table's last one, but it comes later if the job was created after an outage.
                 extra = keys.extra(key[keys.AWAITING_TICKS_JOB], keys.EXTRA_TICK_NUMBER)

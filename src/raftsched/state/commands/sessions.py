@@ -41,7 +41,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         raise InvalidField(f"each name must be 1–{limits.QUEUE_MAX_LENGTH} characters", field="queues")
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
         raise InvalidField(f"must be 1–{limits.DAY_MS:,} ms", field="ttl_ms")
-    namespace = command.namespace if context.level >= levels.LEVEL_3 else ""
+    namespace = command.namespace if context.level >= levels.NAMESPACE_SESSIONS else ""
     if len(namespace) > limits.NAMESPACE_MAX_LENGTH:
         raise InvalidField(f"must be at most {limits.NAMESPACE_MAX_LENGTH} characters", field="namespace")
     context.state.sessions += 1
@@ -107,7 +107,7 @@ def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession
     If it has very many leases, the leader's timer command, Tick, ends the rest later.
     """
     if command.session in context.sessions:
-        if command.all_reported and context.level >= levels.LEVEL_4:
+        if command.all_reported and context.level >= levels.RELEASE_AT_CLOSE:
             _release_unstarted(context, command.session)
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
@@ -181,7 +181,7 @@ def _leases_at_crash(context: ApplyContext, session: int) -> int:
 
     The number determines how many suspects may later share a worker; see model/suspicion.py.
     """
-    return lease_blocks.count_leased(context, session) if context.level >= levels.LEVEL_2 else 0
+    return lease_blocks.count_leased(context, session) if context.level >= levels.SUSPECTS else 0
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
@@ -205,7 +205,7 @@ def _expire_now(context: ApplyContext, session: int) -> None:
 
 def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
     renewed = replace(row, expiry_ms=context.now_ms + row.ttl_ms, heartbeat=max(row.heartbeat, renewal.sequence))
-    if renewal.draining and context.level >= levels.LEVEL_2:
+    if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)
     if renewed == row:

@@ -103,7 +103,7 @@ def is_due(context: ApplyContext) -> bool:
     marks = context.catalog.marks
     if marks.position is not None or not marks.is_empty:
         return True
-    return context.level >= levels.LEVEL_2 and not marks.is_swept and context.writer.has_rows(context.tables.interned)
+    return context.level >= levels.SWEEP and not marks.is_swept and context.writer.has_rows(context.tables.interned)
 
 
 def begin_level(context: ApplyContext) -> None:

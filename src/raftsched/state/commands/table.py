@@ -210,7 +210,7 @@ TIMESTAMPED = frozenset(
 
 
 def reclaim_is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return earlier_retention.is_due(context, settings, now_ms)
     return retention.is_due(context, settings, now_ms)
 

@@ -84,7 +84,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     The content type is part of the profile. Choosing the profile now keeps the type right for this payload, even if the
     job is updated while the occurrence waits in the overlap queue.
     """
-    if context.level < levels.LEVEL_3 or not command.HasField("payload"):
+    if context.level < levels.OWN_PAYLOAD_TYPES or not command.HasField("payload"):
         return None
     if len(command.content_type) > CONTENT_TYPE_MAX_LENGTH:
         raise InvalidField(f"must be at most {CONTENT_TYPE_MAX_LENGTH} characters", field="content_type")
@@ -97,7 +97,9 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
 
 def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
-    stated = [command.content_type.encode()] if command.is_type_stated and context.level >= levels.LEVEL_3 else []
+    stated = (
+        [command.content_type.encode()] if command.is_type_stated and context.level >= levels.OWN_PAYLOAD_TYPES else []
+    )
     return keys.digest_key((flags, command.payload, *stated))[: idempotency_keys.FINGERPRINT_BYTES]
 
 

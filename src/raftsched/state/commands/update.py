@@ -62,7 +62,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     processed_ms = processed_until_ms(context, packed_job, job_row) if changes_schedule else 0
     if changes_schedule:
         schedule_end.leave_schedule(context, packed_job, job_row)
-        if not settings.schedules and context.level >= levels.LEVEL_3:
+        if not settings.schedules and context.level >= levels.BACKFILLS_END_WITH_JOB:
             backfills.cancel_running(context, packed_job)
     # If the payload changes, each unfinished execution gets a copy of the old one. That includes the executions just
     # fired for the old schedule, which were due before the update.
@@ -91,7 +91,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
 
 def _is_paused_while_completed(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether a COMPLETED job is paused, individually or with its workflow. Its state field cannot show that."""
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.PAUSES_OF_IDLE_JOBS:
         return False
     workflow = workflows.workflow_of(context, packed_job)
     return completed_pause.is_paused(context, packed_job) or bool(

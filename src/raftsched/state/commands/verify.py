@@ -14,7 +14,7 @@ from raftsched.store.meta import meta_keys
 def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> VerificationStarted:  # noqa: ARG001
     """Requests the verification and records its time. A background thread does the hashing (node/verification.py)."""
     context.effects.verify = True
-    if context.level >= levels.LEVEL_2:
+    if context.level >= levels.VERIFICATION_TIME:
         begin_interval(context)
     return VerificationStarted(context.index)
 

@@ -26,7 +26,7 @@ _STATUS = rows.EXECUTION_STATUS
 
 def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged:
     """Records the failures, and returns the executions whose reports were stale. Raises InvalidField."""
-    blocks = command.blocks if context.level >= levels.LEVEL_2 else ()
+    blocks = command.blocks if context.level >= levels.FAILURE_BLOCKS else ()
     check_fail(command, blocks)
     singly = list(command.failures)
     for block in blocks:
@@ -99,7 +99,7 @@ def _release_missing_handlers(
         for execution_key, failure in failed.items()
         if HANDLER_MISSING_CLASS in failure.error_classes and found[execution_key][_STATUS] in RELEASE
     ]
-    if not refused or context.level < levels.LEVEL_2:
+    if not refused or context.level < levels.HANDLER_ROUTING:
         return []
     session, token = keys.unpack_pair(lease)
     profiles = (context.catalog.profile(found[execution_key][rows.EXECUTION_PROFILE]) for execution_key in refused)

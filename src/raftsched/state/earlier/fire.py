@@ -389,7 +389,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         job_table.put_heads(writer, batch.packed_jobs, batch.job_values)
         track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
-    if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
+    if context.level >= levels.SORTED_DUE_ROWS and due_jobs != sorted(due_jobs):
         # Sorting by id lets jobs with consecutive ids share a row of the due index again.
         due_jobs, times_ms = sorted(due_jobs), dict(zip(due_jobs, due_ms, strict=True))
         due_ms = [times_ms[job] for job in due_jobs]

@@ -294,7 +294,7 @@ def _must_wait(
         stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
         if not may_pass or not (stays or readers.need(before, earlier_row)):
             return True
-        is_passing = context.level >= levels.LEVEL_3
+        is_passing = context.level >= levels.RESULTS_KEPT_FOR_READERS
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
             # An earlier retention pass may have saved how far back it got among these older executions. That position
@@ -351,7 +351,7 @@ def _skips_since_ms(context: ApplyContext, defaults: Defaults, packed_job: bytes
     if job_row is None:
         return None
     since_ms = skips_since_ms(context, defaults, job_row, stored_cutoff(context, packed_job))
-    if is_scheduled_upstream(context, packed_job, job_row) and context.level >= levels.LEVEL_3:
+    if is_scheduled_upstream(context, packed_job, job_row) and context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
         since_ms = min(since_ms, context.now_ms - UPSTREAM_SKIPS_KEPT_MS)
     return since_ms
 

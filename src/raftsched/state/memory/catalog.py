@@ -195,7 +195,11 @@ class Catalog(ProfileCache):
         for number in profile_ids:
             if (known := self._sole_lane(queue)) == b"":
                 return
-            end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.TENANT_QUEUE_BYTES
+            end = (
+                lane_keys.LANE_BYTES
+                if level_of(self._writer) >= levels.NAMESPACE_LANES
+                else lane_keys.TENANT_QUEUE_BYTES
+            )
             if known != (lane := self.by_id([number])[0].lane[lane_keys.QUEUE_BYTES : end]):
                 self._sole_lanes[queue] = b"" if known else lane
                 self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._sole_lanes[queue] or b"")

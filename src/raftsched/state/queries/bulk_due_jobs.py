@@ -23,7 +23,7 @@ from raftsched.v1 import bulk_pb2, job_pb2
 def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.DueJobs | None:
     """Returns the action's `due_jobs` as of now; None if no job is due, or the filter can match none of them."""
     wanted, matcher = action.executions, ExecutionMatcher(view, action.executions)
-    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.LEVEL_3:
+    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.BULK_CANCEL_OF_DUE_JOBS:
         return None
     due_ms = min(now_ms, matcher.until_ms - 1)
     if wanted.error_class or wanted.error_contains or wanted.failure_group or due_ms < matcher.since_ms:

@@ -98,7 +98,7 @@ def _without_descendants(
 
 def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
     states = STATES[action.kind]
-    if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
+    if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.PAUSES_OF_IDLE_JOBS:
         states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}
     if action.kind in ON_EXECUTIONS:
         wanted = copy.deepcopy(action.executions)
@@ -132,7 +132,7 @@ def _has_pending_runs(view: View, job: int) -> bool:
     """Whether the job has an occurrence in its overlap queue or, from level 3 on, a running backfill."""
     if any(with_prefix(view, view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
-    return level_of(view) >= levels.LEVEL_3 and running_backfill(view, job) is not None
+    return level_of(view) >= levels.BACKFILLS_END_WITH_JOB and running_backfill(view, job) is not None
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
@@ -149,7 +149,7 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     overlaps = profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not profile.overlap_limit
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_UNSEARCHED)) is not None
     links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
-    read, may_have_older = 0, is_searched and level_of(view) >= levels.LEVEL_4
+    read, may_have_older = 0, is_searched and level_of(view) >= levels.FULL_HISTORY_SEARCH
     for read, (_, execution_row, previous) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
         if execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL:
             return True, read

@@ -125,7 +125,7 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     retired = (
         job for job in jobs_with_name(view, namespace, name) if retirement_flags.is_retired(view, keys.pack_id(job))
     )
-    steps = predecessors.kept_steps(view, newest, name) if level_of(view) >= levels.LEVEL_3 else ()
+    steps = predecessors.kept_steps(view, newest, name) if level_of(view) >= levels.NAME_HISTORY else ()
     moved = predecessors.retired_steps(view, namespace, name)
     return {newest, *retired, *steps, *moved, *predecessors.of_job(view, namespace, name, newest)} - {0}
 

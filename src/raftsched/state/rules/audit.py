@@ -77,7 +77,7 @@ def apply_recorded(
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
     _link(context, keys.pack_id(context.token), shared)
-    if context.level >= levels.LEVEL_3 and record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
+    if context.level >= levels.AUDIT_SUBJECTS and record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
         _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
     return result
 
@@ -121,7 +121,7 @@ def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
 
     Empty before level 3, when records were not indexed by namespace.
     """
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.AUDIT_SUBJECTS:
         return set()
     found = job_table.get_many(context.writer, [keys.pack_id(job) for job in jobs])
     profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for _, job_row in found])
@@ -173,7 +173,7 @@ def _note_merges(record: audit_pb2.AuditRecord, results: Sequence[Result]) -> li
 
 def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
     """Returns the ids of the retiring jobs that the operation also affects, because they had the name of its target."""
-    if not jobs or context.level < levels.LEVEL_3:
+    if not jobs or context.level < levels.AUDIT_SUBJECTS:
         return []
     writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
     by_name = operation.workflow.name if is_change else getattr(operation, "by_name", False)
@@ -190,7 +190,10 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
 
 def _namespaces_of_ended_grant(context: ApplyContext, operation: Any) -> set[str]:
     """Returns the namespace, if any, of the grant that the operation revokes or replaces. Empty before level 4."""
-    if not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant) or context.level < levels.LEVEL_4:
+    if (
+        not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant)
+        or context.level < levels.GRANT_LIFECYCLE
+    ):
         return set()
     name = operation.grant.name if isinstance(operation, grants_pb2.PutGrant) else operation.name
     stored = context.access.by_name.get(name)
@@ -201,7 +204,7 @@ def _fill_in_name(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
     """Fills in the record's name and namespace, if the call identified its job or workflow by id."""
     if record.name or not jobs:
         return
-    is_workflow = context.level >= levels.LEVEL_3 and isinstance(operation, _ON_WORKFLOWS)
+    is_workflow = context.level >= levels.AUDIT_SUBJECTS and isinstance(operation, _ON_WORKFLOWS)
     if is_workflow and (named := get_declaration(context.writer, declared_keys.workflow_name(jobs[0]))):
         record.name, record.namespace = named.name, named.namespace
     elif len(jobs) == 1 and (job_row := job_table.get(context.writer, keys.pack_id(jobs[0]))):
@@ -216,7 +219,7 @@ def _assign_namespace(
 
     Returns the index subjects of the namespaces that the operation concerns, except the record's namespace.
     """
-    if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
+    if context.level >= levels.AUDIT_SUBJECTS and isinstance(operation, command_pb2.CancelBulkAction):
         stored = bulk_actions.get_action(context.writer, operation.action)
         action = bulk_actions.with_progress(stored)
         record.namespace = action.jobs.namespace or action.executions.namespace

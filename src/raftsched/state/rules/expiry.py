@@ -34,7 +34,7 @@ _MOST_NUMBERS = 240
 
 
 def add_check(context: ApplyContext, timing: Timing, time_ms: int, kind: Check, numbers: Sequence[int]) -> None:
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return
     writer, table, size = context.writer, context.tables.expiry, kind.width * keys.ID_BYTES
     for start in range(0, len(numbers), _MOST_NUMBERS):
@@ -108,14 +108,14 @@ def on_run_ended(context: ApplyContext, job: int, scheduled_for_ms: int) -> None
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Wakes the waiters, and adds checks for the executions whose retention is not just the default age."""
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return
     batch, columns, jobs = ended.batch, ended.columns, ended.batch["job"]
     if _has_rows(context, bytes((Awaited.RUN,))) and (awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist())):
         for job, scheduled_for_ms in zip(jobs.tolist(), batch["scheduled_for_ms"].tolist(), strict=True):
             if job in awaited:
                 on_run_ended(context, job, scheduled_for_ms)
-    if arrays.any_true(batch.causes != 0):
+    if np.count_nonzero(batch.causes):
         # Retention follows the job's current settings. A replay or a queued trigger may carry older settings, so the
         # profiles are read from the jobs instead of from the executions.
         profiles = job_heads.profiles_of(context.writer, jobs)
@@ -134,7 +134,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 def on_retention_changed(context: ApplyContext, packed_job: bytes, job_row: bytes, *, of_age: bool) -> None:
     """Adds an immediate check of the job. If the retention age has changed (`of_age`), also of its executions."""
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return
     job = keys.unpack_id(packed_job)
     context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
@@ -145,7 +145,7 @@ def on_retention_changed(context: ApplyContext, packed_job: bytes, job_row: byte
 
 def on_range_skipped(context: ApplyContext, packed_job: bytes, first_ms: int) -> None:
     """Call after storing a new range of skipped ticks. Only a job's oldest range needs a check."""
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return
     cursor = context.writer.cursor(context.tables.skipped)
     if cursor.set_range(packed_job) and cursor.key() == packed_job + keys.pack_id(first_ms):
@@ -156,7 +156,7 @@ def on_range_skipped(context: ApplyContext, packed_job: bytes, first_ms: int) ->
 
 
 def on_upstream_failed(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.EXPIRY_INDEX:
         key = keys.extra(packed_job, keys.EXTRA_UPSTREAM_FAILED)
         context.writer.put(context.tables.extras, key, keys.pack_id(context.now_ms))
         check_job_at_age(context, packed_job, job_row, context.now_ms)

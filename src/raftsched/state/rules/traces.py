@@ -24,7 +24,7 @@ def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes], own: Seq
     if any(own):
         traced = {kind + key: trace.encode() for key, trace in zip(new_keys, own, strict=True) if trace}
         context.writer.put_many(context.tables.traces, [*traced], [*traced.values()])
-    elif context.trace and context.level >= levels.LEVEL_2:
+    elif context.trace and context.level >= levels.TRACES:
         context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
 
 

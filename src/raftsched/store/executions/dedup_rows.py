@@ -78,7 +78,7 @@ def begin_level(writer: Writer) -> None:
 def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]:
     """Returns the place at which each key is stored, or would be stored."""
     names = [(one.namespace.encode(), one.key.encode()) for one in named]
-    if level < levels.LEVEL_2:
+    if level < levels.ORDERED_DEDUP_KEYS:
         return list(map(keys.digest_key, names))
     # The byte 255 is a safe separator, because it never occurs in UTF-8.
     places = [

@@ -71,7 +71,7 @@ def is_resolved(execution_row: bytes) -> bool:
 
 def unindexed_until(reader: Reader) -> int:
     """Returns the id above which the index is complete."""
-    if level_of(reader) < levels.LEVEL_2:
+    if level_of(reader) < levels.EXECUTION_INDEX:
         return keys.MAX_ID
     return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
 

@@ -42,7 +42,7 @@ class BackupHeader:
 
 
 def describe(
-    state: meta_rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.LEVEL_1
+    state: meta_rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.FIRST
 ) -> BackupHeader:
     """Returns the header for a backup of this state, whose copy has `size` bytes."""
     return BackupHeader(

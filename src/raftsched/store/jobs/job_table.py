@@ -114,7 +114,7 @@ def _heads_from(reads: Reads, packed_job: bytes, *, backwards: bool) -> Iterator
 def append(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Stores one or more new jobs, whose ids must be consecutive and above all others."""
     tables = writer.tables
-    if level_of(writer) < levels.LEVEL_4:
+    if level_of(writer) < levels.JOB_HEADS:
         writer.put_many(tables.jobs, packed_jobs, job_rows, append=True)
         return
     writer.put_many(tables.jobs, packed_jobs, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
@@ -142,7 +142,7 @@ def put(writer: Writer, packed_job: bytes, job_row: bytes) -> None:
 
 def put_heads(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Replaces the rows of existing jobs whose definitions have not changed."""
-    if level_of(writer) < levels.LEVEL_4:
+    if level_of(writer) < levels.JOB_HEADS:
         writer.put_many(writer.tables.jobs, packed_jobs, job_rows)
         return
     for page_key, jobs in groupby(zip(packed_jobs, job_rows, strict=True), lambda job: _page_key(job[0])):

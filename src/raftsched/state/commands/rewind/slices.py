@@ -33,7 +33,7 @@ class _Phase:
     repair: Callable[[ApplyContext, bytes, bytes], bool | None]
     prefix: bytes = b""
     # The first level that has this phase. Phases of later levels come last.
-    level: int = levels.LEVEL_2
+    level: int = levels.CLOCK_REWIND
 
 
 # Small tables come first. Schedules must be repaired before jobs, which look up their ticks.
@@ -47,8 +47,8 @@ _PHASES = (
     _Phase("due", timers.repair_retry),
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
-    _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.LEVEL_4),
-    _Phase("families", timers.repair_wait, families.WAIT, levels.LEVEL_4),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.FULL_HISTORY_SEARCH),
+    _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN),
 )
 
 

@@ -48,7 +48,7 @@ class MigratingReadyQueue(ReadyQueue):
 
     @property
     def is_migrating(self) -> bool:
-        return self.earlier.has_any and self._stats.clock.level >= levels.LEVEL_4
+        return self.earlier.has_any and self._stats.clock.level >= levels.READY_BLOCKS
 
     def migrate(self, limit: int) -> None:
         """Moves up to `limit` executions."""
@@ -92,7 +92,7 @@ class MigratingReadyQueue(ReadyQueue):
     # --- changes that go to one of the two, or to both ---
 
     def add_each(self, profiles: Mapping[int, Profile]) -> None:
-        if self._stats.clock.level >= levels.LEVEL_4:
+        if self._stats.clock.level >= levels.READY_BLOCKS:
             super().add_each(profiles)
             return
         by_lane: dict[bytes, list[int]] = {}

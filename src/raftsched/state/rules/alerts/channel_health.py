@@ -24,7 +24,7 @@ def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertD
     A stopped channel stays stopped until a delivery succeeds. An attempt that used an older configuration of the
     channel does not change the health.
     """
-    if context.level < levels.LEVEL_3 or record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
+    if context.level < levels.CHANNEL_HEALTH or record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
         return
     before, attempt = _load(context, record.channel), delivery.attempts[-1]
     plain = alert_pb2.CHANNEL_STATE_FAILING if attempt.error else alert_pb2.CHANNEL_STATE_WORKING
@@ -52,7 +52,7 @@ def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
 
     A FAILING channel that is put without changes stays FAILING.
     """
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.CHANNEL_HEALTH:
         return
     before = _load(context, name)
     if has_changed or before.state in _BLOCKING_STATES:
@@ -61,7 +61,7 @@ def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
 
 
 def forget(context: ApplyContext, name: str) -> None:
-    if context.level >= levels.LEVEL_3:
+    if context.level >= levels.CHANNEL_HEALTH:
         context.writer.delete(context.tables.alerts, alert_rows.health(name))
 
 

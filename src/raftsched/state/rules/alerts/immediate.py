@@ -160,7 +160,7 @@ def _resolve_if_cleared(
             lifecycle.resolve(context, alert, ALERT_END_UNWATCHED)
     elif not _may_have_cleared(context, rule, alert, job_row, change, batch, offset):
         return
-    elif context.level >= levels.LEVEL_3 and alert.kind in alerts.FAILURE_KINDS:
+    elif context.level >= levels.FAILURE_ALERTS_PER_JOB and alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(batch, offset))
     else:
         lifecycle.resolve(context, alert)

@@ -36,7 +36,7 @@ def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, fa
         alert.CopyFrom(facts)
         alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
         _, alert.queue, alert.handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).source
-        if context.level >= levels.LEVEL_3 and (names := step_name(context.writer, job)):
+        if context.level >= levels.ALERT_DETAILS and (names := step_name(context.writer, job)):
             alert.workflow_id, alert.workflow_name, alert.step_name = names
     alert.kind, alert.namespace, alert.rule = rule.message.kind, rule.message.namespace, rule.message.name
     _open(context, alert)
@@ -72,7 +72,7 @@ def set_execution(context: ApplyContext, alert: Alert, execution: int, error: st
 
 def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert_pb2.ALERT_END_UNSPECIFIED) -> None:
     """Resolves an open alert: moves it to the bounded history, and notifies its channels."""
-    if context.level >= levels.LEVEL_3:
+    if context.level >= levels.ALERT_DETAILS:
         alert.end = end
     writer, table = context.writer, context.tables.alerts
     context.alerts.remove(alert)

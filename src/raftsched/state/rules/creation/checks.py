@@ -127,7 +127,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
         raise InvalidField(f"must be 0–{MAX_DUE_MS - 1:,} ms since 1970", field=f"{field}.end_ms")
     if is_cron:
         ticks_ms = new.ticks_ms[:]
-        if not ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
+        if not ticks_ms and not (new.has_ended and new.final and context.level >= levels.ENDED_SCHEDULES):
             raise InvalidField("never fires", field=f"{field}.expression")
         check_ticks(ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)

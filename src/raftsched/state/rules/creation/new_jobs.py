@@ -59,12 +59,14 @@ def intern_schedules(
     """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
     counts = Counter(jobs.schedules)
     added = (
-        _add_new_schedules(context, command, counts) if command.schedules and context.level >= levels.LEVEL_4 else {}
+        _add_new_schedules(context, command, counts)
+        if command.schedules and context.level >= levels.BATCHED_SCHEDULES
+        else {}
     )
     # A schedule that no job uses may still have its tick table. That table is reused if possible, because replacing
     # thousands of them would take seconds. After a rewind of the clock it is always replaced, because ticks that it
     # omitted as past may lie in the future again.
-    may_reuse = len(command.schedules) > 1 and context.level >= levels.LEVEL_4 and not context.rewind.epoch
+    may_reuse = len(command.schedules) > 1 and context.level >= levels.BATCHED_SCHEDULES and not context.rewind.epoch
     pending: list[InternedSchedule | None] = []
     for number in range(1, len(command.schedules) + 1):
         count = counts[number]
@@ -160,7 +162,7 @@ def write_jobs(
                 stored_counts.update_job(context, packed_job)
     if awaiting_ticks:
         writer.put_same(tables.awaiting_ticks, sorted(awaiting_ticks), b"")
-    if jobs.delayed and context.level >= levels.LEVEL_2:
+    if jobs.delayed and context.level >= levels.DELAYS:
         delayed = sorted(jobs.delayed)
         extra_keys = [keys.extra(packed_jobs[number], keys.EXTRA_DELAYED) for number in delayed]
         writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])

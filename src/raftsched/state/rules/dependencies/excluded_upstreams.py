@@ -168,7 +168,7 @@ class ExclusionSearch:
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         is_unknown = not timetable.is_interval and (
             timetable.before(time_ms) is None
-            or (context.level >= levels.LEVEL_4 and timetable.is_among_omitted(time_ms))
+            or (context.level >= levels.OUTAGE_LOOKBACK and timetable.is_among_omitted(time_ms))
         )
         return timetable.may_tick_at(time_ms) if is_unknown else timetable.first_from(first_ms, time_ms) == time_ms
 

@@ -110,7 +110,7 @@ def _next_times_ms(
     context: ApplyContext, job: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
     """Returns the times of the next instances, and the time after which to resume (0 if these are the last)."""
-    limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
+    limit = INSTANCES_AT_ONCE if context.level >= levels.BOUNDED_INSTANCE_SCANS else None
     found = kept_times_ms(context, job.packed_job, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
 
@@ -133,7 +133,7 @@ def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
     is_cancelled_replay = (before.ended, work.ended) == (
         Ended.FAILED,
         Ended.SKIPPED,
-    ) and context.level >= levels.LEVEL_3
+    ) and context.level >= levels.CANCELLED_REPLAYS_IGNORED
     return work.execution > before.execution and not is_cancelled_replay
 
 
@@ -162,7 +162,7 @@ def opened(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
 
 
 def _count_excluded(context: ApplyContext, job: DependentJob, instance_ms: int) -> int:
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.SKIPS_REACH_DOWNSTREAMS:
         return 0
     writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
     search = ExclusionSearch(context, instance_ms)
@@ -201,7 +201,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     if seen_ms:
         return units, seen_ms
     _fail_if_no_upstream_recurs(context, job)
-    if context.level >= levels.LEVEL_3:
+    if context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
         # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
         # must check all their instances for that exclusion.
         context.graph.add_excluded(downstream, 1, keys.MAX_MS)
@@ -241,13 +241,13 @@ def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -
     """
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
-        return context.level >= levels.LEVEL_3 and is_tick_propagating(context, upstream, instance)
+        return context.level >= levels.PENDING_UPSTREAM_OUTCOMES and is_tick_propagating(context, upstream, instance)
     own = Instance.unpack(value)
     if own.is_unstarted:
         return True
     if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
         return True
-    return context.level >= levels.LEVEL_3 and context.graph.is_end_pending(upstream, instance)
+    return context.level >= levels.PENDING_UPSTREAM_OUTCOMES and context.graph.is_end_pending(upstream, instance)
 
 
 def evaluate(context: ApplyContext, packed_job: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
@@ -305,7 +305,7 @@ def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
         kept_instances.close_if_complete(context, job, instance_ms, state)
         return
     # A paused job neither starts an instance nor records an unmet rule, but its UNMET instances can be revived.
-    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
+    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.PAUSES_OF_IDLE_JOBS
     if state.state == InstanceState.QUEUED or not (is_paused or job.job_row[rows.JOB_STATE] in _WAITS):
         return
     verdict = evaluate_rule(
@@ -365,7 +365,7 @@ def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, stat
     if execution:
         return
     propagate(context, job, instance_ms, Ended.SKIPPED, state.opens_ms)
-    if context.level >= levels.LEVEL_3:
+    if context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
         # The instance is deleted by a CLOSE item, which is queued behind the notification of the skip. Until then, the
         # instance shows excluded_upstreams.py that an outcome for this tick is still on its way to the downstreams.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.packed_job), instance_ms))
@@ -402,7 +402,7 @@ def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None
         event = event_pb2.EVENT_TYPE_JOB_NOT_NEEDED if job.is_error_step else event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED
         context.feed.job(event, job.packed_job, job.job_row)
         expiry.on_upstream_failed(context, job.packed_job, job.job_row)
-    elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
+    elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.BLOCKED_EVENTS:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.packed_job, job.job_row)
     job.job_row = rows.changed_job(job.job_row, state=state)
     job_table.put(context.writer, job.packed_job, job.job_row)

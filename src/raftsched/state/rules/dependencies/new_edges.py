@@ -81,7 +81,7 @@ def check(
     of_profile = [profile.dependency_rule for profile in profiles]
     if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in command.jobs):
         return None
-    known_rules = _RULES if context.level >= levels.LEVEL_4 else _RULES_BEFORE_LEVEL_4
+    known_rules = _RULES if context.level >= levels.ERROR_STEPS else _RULES_BEFORE_LEVEL_4
     for number, job in enumerate(command.jobs):
         rule = of_profile[job.profile]
         if rule or job.upstreams or job.upstream_positions:
@@ -243,7 +243,7 @@ def _is_paused_unmet(context: ApplyContext, packed_job: bytes, job_row: bytes) -
 
     Resuming it does not propagate that failure again, so a new downstream must count the failure now.
     """
-    if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.LEVEL_3:
+    if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.PAUSES_OF_IDLE_JOBS:
         return False
     value = context.writer.get(context.tables.waits, packed_job + keys.NO_INSTANCE)
     return value is not None and Instance.unpack(value).state == InstanceState.UNMET

@@ -93,7 +93,7 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     written.update({targets[packed_job].key: counts.pack() for packed_job, counts in changed.items()})
     put_waits(context, written)
     edges = sum([len(downstreams) for _, downstreams in successes])
-    for packed_job in kept if context.level >= levels.LEVEL_3 else ():
+    for packed_job in kept if context.level >= levels.SKIPS_REACH_DOWNSTREAMS else ():
         if packed_job in changed and changed[packed_job].succeeded < targets[packed_job].upstreams:
             edges += instances.opened(context, packed_job, targets[packed_job].instance_ms)
     return left + list(batch[len(successes) :]), edges
@@ -160,7 +160,7 @@ def _eligible_instances(
     for packed_job, bound in kept.items():
         if bound.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[packed_job] <= bound.dropped_until_ms:
             del targets[packed_job]
-        elif instances_ms[packed_job] <= bound.passed_ms and context.level >= levels.LEVEL_3:
+        elif instances_ms[packed_job] <= bound.passed_ms and context.level >= levels.INSTANCES_SET_ASIDE:
             # The tick is older than the point up to which old instances have been dropped. Such an instance needs an
             # entry in a list (Place.LATE, see kept_instances.py), which only instances.py writes.
             del targets[packed_job]
@@ -261,7 +261,9 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     for work, packed_job, key in zip(batch, packed_jobs, instance_keys, strict=True):
         if work.instance and key in found and states.get(packed_job) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[packed_job]), Instance.unpack(found[key])
-            is_unusual = wait.once or counts.place or (counts.skipped and context.level >= levels.LEVEL_3)
+            is_unusual = (
+                wait.once or counts.place or (counts.skipped and context.level >= levels.SKIPS_REACH_DOWNSTREAMS)
+            )
             if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
                 closed.append(packed_job)

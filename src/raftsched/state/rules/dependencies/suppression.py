@@ -24,7 +24,7 @@ from raftsched.store.jobs import retirement_flags
 
 
 def is_suppressed(context: ApplyContext, packed_job: bytes) -> bool:
-    if context.level < levels.LEVEL_3:
+    if context.level < levels.SUPPRESSION:
         return False
     return retirement_flags.flag_of(
         context.writer, packed_job

@@ -6,6 +6,8 @@ A successful attempt needs no record, because it is always the last attempt and 
 from collections.abc import Sequence
 from itertools import pairwise
 
+import numpy as np
+
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.metrics import event_counters
@@ -48,7 +50,7 @@ def record(
         error=attempt_rows.cut_error(error),
         token=token,
     )
-    if attempt.is_interrupted and context.level >= levels.LEVEL_4:
+    if attempt.is_interrupted and context.level >= levels.INTERRUPTED_ATTEMPTS:
         _make_room_among_interrupted(context, execution_key)
     context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
     drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
@@ -83,7 +85,7 @@ def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, e
         run = failed.part(start, stop) if stop - start >= _FEWEST_SHARED else None
         # An execution keeps only its newest MAX_ATTEMPTS records, but a shared row is not trimmed for one execution, so
         # only the first MAX_ATTEMPTS failures are stored that way.
-        if run and arrays.all_true(run["failures"] <= MAX_ATTEMPTS):
+        if run and not np.count_nonzero(run["failures"] > MAX_ATTEMPTS):
             shared_attempts.add(context.writer, commons[sessions[start]], run)
         else:
             singles.setdefault(sessions[start], []).extend(range(start, stop))

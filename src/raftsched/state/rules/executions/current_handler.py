@@ -24,8 +24,10 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
     content_type = present.message.content_type
-    is_retyped = takes_payload and context.level >= levels.LEVEL_3 and content_type != own.message.content_type
-    is_moved = context.level >= levels.LEVEL_2 and (own.handler, own.queue) != (present.handler, present.queue)
+    is_retyped = (
+        takes_payload and context.level >= levels.OWN_PAYLOAD_TYPES and content_type != own.message.content_type
+    )
+    is_moved = context.level >= levels.HANDLER_ROUTING and (own.handler, own.queue) != (present.handler, present.queue)
     if not is_moved and not is_retyped:
         return own
     # In protobuf, a field that is appended overrides the earlier value. All replicas must store the same bytes, so each
@@ -45,7 +47,7 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
 
 def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Gives the job's new handler and queue to its waiting executions that no connected worker could run otherwise."""
-    if context.level < levels.LEVEL_2:
+    if context.level < levels.HANDLER_ROUTING:
         return
     for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
         status, own = (

@@ -242,7 +242,7 @@ def _was_interrupted(context: ApplyContext, execution_key: bytes) -> bool:
 
     `max_elapsed` limits when an attempt starts. This attempt started in time, and the next lease only continues it.
     """
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.INTERRUPTED_ATTEMPTS:
         return False
     latest = next(shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key)), None)
     return latest is not None and latest.is_interrupted

@@ -40,7 +40,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLease
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
     sizes = [len(leased.ids[block.part]) for block in blocks]
     # Levels 1 to 3 lease one lease block at a time, and list its profiles in order of first appearance.
-    earlier = Counter(profiles.tolist()) if context.level < levels.LEVEL_4 else None
+    earlier = Counter(profiles.tolist()) if context.level < levels.EXECUTION_BLOCKS else None
     if earlier:
         packed = [rows.LeaseRow(now_ms, tuple(timeouts[0]), arrays.pack(leased.ids), earlier).pack()]
     else:

@@ -20,7 +20,7 @@ _LATE_REPORT_MS = 30_000
 
 def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
     """Returns the clamped start and end. A start of 0 means unknown, and stays 0."""
-    if context.level < levels.LEVEL_2:
+    if context.level < levels.CLAMPED_RUN_TIMES:
         return started_ms, ended_ms
     now_ms = context.now_ms
     # Just after a rewind of the clock, the time at which the execution was leased can be in the future. It then counts
@@ -33,7 +33,7 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
 
 def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
     """Whether an attempt that ended at `ended_ms` is reported so late that `before_backoff` will shift it."""
-    return context.level >= levels.LEVEL_2 and context.now_ms - ended_ms > _LATE_REPORT_MS
+    return context.level >= levels.CLAMPED_RUN_TIMES and context.now_ms - ended_ms > _LATE_REPORT_MS
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
@@ -59,7 +59,7 @@ def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
 def bounded_each(context: ApplyContext, leased_ms: Ints, started_ms: Ints, ended_ms: Ints) -> tuple[Ints, Ints]:
     """Like `bounded`, for many attempts."""
     now_ms = context.now_ms
-    if arrays.all_true((leased_ms <= started_ms) & (started_ms <= ended_ms) & (ended_ms <= now_ms)):
+    if not np.count_nonzero((started_ms < leased_ms) | (ended_ms < started_ms) | (now_ms < ended_ms)):
         return started_ms, ended_ms
     leased_ms, is_known = np.minimum(leased_ms, now_ms), started_ms != 0
     length_ms = np.minimum(np.maximum(ended_ms - started_ms, 0), now_ms - leased_ms) * is_known
@@ -76,7 +76,7 @@ def before_backoffs(context: ApplyContext, failed: ExecutionBatch) -> ExecutionB
 
 def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:
     """Applies `bounded` to a packed column of (start, end) pairs, as the segments of levels 1 to 3 store them."""
-    if context.level < levels.LEVEL_2:
+    if context.level < levels.CLAMPED_RUN_TIMES:
         return column
     started_ms, ended_ms = arrays.unpack(column).reshape(-1, 2).T
     return id_columns.interleave(

@@ -117,7 +117,7 @@ def _is_paused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
     name is checked instead.
     """
     writer = context.writer
-    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.PAUSES_OF_IDLE_JOBS:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if completed_pause.is_paused(context, packed_job):
         return True

@@ -30,7 +30,7 @@ def checked_sends(
     flags = [profile.has_key for profile in profiles]
     if not command.HasField("job_keys") and not any(flags):
         return ()
-    levels.require(levels.LEVEL_4, context.level, field="job_keys")
+    levels.require(levels.JOB_KEYS, context.level, field="job_keys")
     texts, policies = command.job_keys.keys[:], [*map(_policy, command.job_keys.policies)]
     positions = command.job_keys.positions[:] or [0] * len(texts)
     if [*map(bool, texts)] != [*map(flags.__getitem__, jobs.profiles)]:

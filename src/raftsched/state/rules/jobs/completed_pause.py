@@ -15,7 +15,7 @@ from raftsched.store.writer import has_at_least
 def pause_if_work_pending(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Pauses the job if it is COMPLETED and has queued occurrences or a running backfill. Returns whether it did."""
     if (
-        context.level < levels.LEVEL_3
+        context.level < levels.PAUSES_OF_IDLE_JOBS
         or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
         or not _has_pending_work(context, packed_job)
     ):
@@ -26,7 +26,7 @@ def pause_if_work_pending(context: ApplyContext, packed_job: bytes, job_row: byt
 
 def set_paused(context: ApplyContext, packed_job: bytes) -> None:
     """Pauses a COMPLETED job, whether or not it has work."""
-    if context.level >= levels.LEVEL_3 and not is_paused(context, packed_job):
+    if context.level >= levels.PAUSES_OF_IDLE_JOBS and not is_paused(context, packed_job):
         context.writer.put(context.tables.extras, _key(packed_job), keys.pack_id(context.now_ms))
 
 

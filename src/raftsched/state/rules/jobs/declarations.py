@@ -102,7 +102,9 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
             declared = get_declaration(writer, _key_of_job(context, job_row))
             if declared is not None and declared.id == keys.unpack_id(packed_job):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
-                if context.level >= levels.LEVEL_3 and (last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])):
+                if context.level >= levels.DECLARED_UPSTREAMS and (
+                    last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])
+                ):
                     declared.ended = last_row[rows.EXECUTION_STATUS]
                 _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
@@ -132,7 +134,7 @@ def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
             context.writer.delete(context.tables.declared, pruned)
     if context.writer.has_rows(context.tables.declared):
         context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
-        if context.level >= levels.LEVEL_3:
+        if context.level >= levels.NAME_HISTORY:
             context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
 
 

@@ -78,7 +78,7 @@ def plan(
         omitted = timetable.omitted(passed_last_ms, fire_ms)
         if number is not None and passed_last_ms == tick_ms:
             omitted = timetable.forgotten_after(tick_ms, number)
-        if omitted and is_cut_off and timetable.holds(tick_ms) and context.level >= levels.LEVEL_4:
+        if omitted and is_cut_off and timetable.holds(tick_ms) and context.level >= levels.OUTAGE_LOOKBACK:
             # Nothing is skipped yet. Once the table reaches the present, the range will end at a stored tick.
             return Plan(0, tick_ms, number, tick_ms, latest_ms, is_cut_off)
         passed = before + 1 + omitted
@@ -153,7 +153,7 @@ def _was_paused(context: ApplyContext, profile: Profile, packed_job: bytes, tick
     due_ms = profile.due_ms(keys.unpack_id(packed_job), tick_ms)
     # A tick that was due during the pause but is still on time does not count. The batch path of firing runs such a
     # tick without checking for a pause, and both paths must give the same result.
-    is_on_time = context.level >= levels.LEVEL_3 and not is_missed(due_ms, context.now_ms)
+    is_on_time = context.level >= levels.ON_TIME_TICKS_AFTER_PAUSE and not is_missed(due_ms, context.now_ms)
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 

@@ -272,7 +272,7 @@ def _spawn(
 ) -> tuple[bytes, bytes]:
     before = job_row[rows.JOB_LAST_EXECUTION]
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
-    if profile is not None and context.level >= levels.LEVEL_3:
+    if profile is not None and context.level >= levels.OWN_PAYLOAD_TYPES:
         profile = payload_types.at_start(context, job_row, cause, profile)
     execution_key, job_row = spawn(context, packed_job, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
@@ -301,7 +301,7 @@ def set_own_payload(context: ApplyContext, execution_key: bytes, payload: bytes,
 
     `is_old` means that the payload is a copy of the job's payload from before an update.
     """
-    flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.LEVEL_3 else 0)
+    flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.OWN_PAYLOAD_TYPES else 0)
     execution_row = context.executions.get_all([execution_key])[0]
     value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=len(payload))
     context.executions.put(execution_key, value, same_state=True)

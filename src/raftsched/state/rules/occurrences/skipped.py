@@ -49,7 +49,7 @@ def record(
 
 
 def _notify_downstreams(context: ApplyContext, packed_job: bytes, first_ms: int, last_ms: int) -> None:
-    if context.graph.has_edges and context.level >= levels.LEVEL_3:
+    if context.graph.has_edges and context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
         context.graph.add_excluded(packed_job, first_ms, last_ms)
 
 

@@ -93,7 +93,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
     context.executions.append(batch)
     job_table.put_heads(context.writer, packed_jobs, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.READY_BLOCKS:
         context.ready.add(batch.ids, batch["profile"])
     else:
         context.ready.earlier.add_ranges(ranges)

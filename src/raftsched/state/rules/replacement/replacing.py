@@ -65,7 +65,9 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             continue
         successor = successor_of.get(packed_job)
         # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow.
-        needs_link = context.level >= levels.LEVEL_4 or is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+        needs_link = (
+            context.level >= levels.STEP_SUCCESSORS or is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+        )
         retired.set_flag(context, packed_job, retirement_flags.REPLACED, successor if successor and needs_link else b"")
         if not retirement.is_recurring(job_row):
             retirement.stop_one_off(context, declared, packed_job, job_row)

@@ -20,7 +20,11 @@ def set_flag(context: ApplyContext, packed_job: bytes, value: bytes, successor: 
     """
     # Drop the link to a successor that has been deleted. A job points back to only one of its predecessors, so its
     # deletion leaves stale links in the others.
-    if successor and context.level >= levels.LEVEL_4 and job_table.get_definition(context.writer, successor) is None:
+    if (
+        successor
+        and context.level >= levels.STEP_SUCCESSORS
+        and job_table.get_definition(context.writer, successor) is None
+    ):
         successor = b""
     context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT), value + successor)
     if successor:

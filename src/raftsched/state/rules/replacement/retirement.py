@@ -110,7 +110,7 @@ def suspend_if_busy(
         place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(packed_job)
         _suspend(context, operation, place)
         return True
-    if not has_older or context.level < levels.LEVEL_4:
+    if not has_older or context.level < levels.FULL_HISTORY_SEARCH:
         return False
     operation.search_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
     return _search_history(context, operation, packed_job, job_row)
@@ -221,7 +221,7 @@ def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, wo
 
 
 def _begin_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
-    if context.level >= levels.LEVEL_4:
+    if context.level >= levels.FULL_HISTORY_SEARCH:
         operation.searched_until, operation.newest_at_pass = operation.newest_at_pass, context.state.executions
 
 

@@ -76,7 +76,7 @@ class CutoffFinder:
             return int(cutoff)
         if counted_for != keep:
             newest_seen = position = 0
-            if self._context.level >= levels.LEVEL_4:
+            if self._context.level >= levels.EXPIRY_INDEX:
                 cutoff = 0
         if not position:
             new = self._count_new(newest, newest_seen, keep // 4 - counted) if newest_seen else None

@@ -21,7 +21,7 @@ from raftsched.store.records.expiry_rows import Check
 
 def begin(context: ApplyContext) -> None:
     """Starts the scan, or starts it again."""
-    if context.level < levels.LEVEL_4:
+    if context.level < levels.EXPIRY_INDEX:
         return
     writer, meta = context.writer, context.tables.meta
     for key in (meta_keys.META_RECLAIM, meta_keys.META_RECLAIM_ASIDE, meta_keys.META_RECLAIMED_UNTIL):

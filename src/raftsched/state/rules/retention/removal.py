@@ -82,7 +82,7 @@ def remove_closed_jobs(
     """
     packed_jobs = sorted(jobs)
     # Most removed jobs are fired one-offs without a name, which forward no outcomes.
-    links_steps = context.level >= levels.LEVEL_4
+    links_steps = context.level >= levels.STEP_SUCCESSORS
     linked = [
         key
         for key in packed_jobs

@@ -56,7 +56,7 @@ def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
     An UPSTREAM_FAILED job may, because replaying its upstream can unblock it. Levels 1 and 2 ignore that.
     """
     state = job_row[rows.JOB_STATE]
-    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
+    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.PAUSES_OF_IDLE_JOBS)
 
 
 def has_queued_occurrences(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:

@@ -63,7 +63,7 @@ def skip_due_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, rea
         and _is_tick_reached(context, job_row)
     ):
         _record_passed(context, packed_job, job_row, reason)
-    elif is_awaiting_ticks and context.level >= levels.LEVEL_3:
+    elif is_awaiting_ticks and context.level >= levels.SKIPS_WHILE_AWAITING_TICKS:
         processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
         skipped.record_between(context, packed_job, job_row, reason, processed_ms, context.now_ms)
 
