@@ -7,6 +7,8 @@ Replicas must agree to the byte on every platform and NumPy version. Array code 
 * A stored dtype states its width and its byte order. `np.concatenate` and arithmetic return the platform's byte order,
   so an array is converted to its stored dtype right before `tobytes`.
 * A sort whose keys may be equal is stable.
+
+The hot path tests masks with `np.count_nonzero`, because `any` and `all` take five times as long for a short array.
 """
 
 from collections import Counter
@@ -52,15 +54,6 @@ def as_keys(ids: Ints) -> list[bytes]:
     """Returns the 8-byte key of each id."""
     found: list[bytes] = ids.astype(STORED_INT).view(_KEY).tolist()
     return found
-
-
-def all_true(mask: Mask) -> bool:
-    """Like `mask.all()`, which takes several times as long for a short array."""
-    return b"\0" not in mask.tobytes()
-
-
-def any_true(mask: Mask) -> bool:
-    return b"\1" in mask.tobytes()
 
 
 def sorted_order(records: Records) -> Ints:

@@ -52,7 +52,7 @@ class IdCache:
         self._ids[slots] = ids
         # If two of the ids share a slot, NumPy does not promise which of them was stored. So the slots are read back,
         # and only the records of the stored ids are written.
-        if not arrays.all_true(is_stored := self._ids[slots] == ids):
+        if np.count_nonzero(is_stored := self._ids[slots] == ids) < len(ids):
             slots, opaque = slots[is_stored], opaque[is_stored]
         self._records[slots] = opaque
 

@@ -7,6 +7,8 @@ rules/firing/fire_plan.py decides what happens to each job, and this module writ
 policies need an individual decision go to the reference path, fire_singly.py, afterwards.
 """
 
+import numpy as np
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.context import ApplyContext
@@ -50,13 +52,13 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         with context.prefetcher.batch("job_heads", taken.jobs):
             heads = JobHeads(context.writer, taken.jobs)
         context.prefetcher.for_later("payloads", taken.jobs[heads.records["payload_bytes"] > 0])
-        if not arrays.all_true(heads.records["state"] == rows.JOB_WAITING):
+        if np.count_nonzero(heads.records["state"] != rows.JOB_WAITING):
             raise ImpossibleState("a job is in the due index although its state is not WAITING")
         plan = FirePlan(context, heads, taken.due_ms)
         _start_executions(context, heads, plan)
         _advance_jobs(context, heads, plan)
         heads.write()
-        if arrays.any_true(plan.fires_singly):
+        if np.count_nonzero(plan.fires_singly):
             count -= _fire_singly(context, heads, plan)
             # Check again for due jobs. Unlike the batch path, `_fire_singly` may put due jobs back: those beyond its
             # budget, and those with further missed ticks to run.
@@ -96,7 +98,7 @@ def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) ->
     if admitted := places.admit(context, batch):
         make_ready(context, admitted)
     heads.records["last_execution"][starting] = batch.ids
-    if arrays.any_true(plan.needs_tracking):
+    if np.count_nonzero(plan.needs_tracking):
         _track(context, batch.where(plan.needs_tracking[starting]))
 
 
@@ -114,7 +116,7 @@ def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> Non
     """Marks the one-offs as fired. Recurring jobs wait for their next tick, or for the leader to compute it."""
     states, times_ms = heads.records["state"], heads.records["scheduled_for_ms"]
     states[~(plan.recurs | plan.fires_singly)] = rows.JOB_FIRED
-    if not arrays.any_true(plan.recurs):
+    if not np.count_nonzero(plan.recurs):
         return
     ticking, has_next = plan.recurs & ~plan.fires_singly, plan.next_ms != 0
     if len(waiting := (ticking & has_next).nonzero()[0]):

@@ -59,7 +59,7 @@ class NextTicks:
         if self._new:
             self.update_cache()
         found, is_cached = self._cache.get(schedules)
-        if not arrays.all_true(is_cached):
+        if np.count_nonzero(is_cached) < len(is_cached):
             missing = arrays.distinct(schedules[~is_cached])
             values = self._writer.get_all(self._writer.tables.schedules, [*map(keys.pack_small_id, missing.tolist())])
             messages = (command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :]) for value in values)

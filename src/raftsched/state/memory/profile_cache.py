@@ -109,7 +109,7 @@ class ProfileCache:
         asked = profile_ids.tobytes()
         if self._latest_columns is None or self._latest_columns[0] != asked:
             records, is_cached = self._columns.get(profile_ids)
-            if not arrays.all_true(is_cached):
+            if np.count_nonzero(is_cached) < len(is_cached):
                 positions = (~is_cached).nonzero()[0]
                 missing = arrays.distinct(wanted := profile_ids[positions])
                 loaded = self._read_columns(missing)

@@ -27,7 +27,7 @@ def allocate(shares: Sequence[LeaseShare], sizes: Ints) -> Ints:
         return owners
     used_bytes = np.zeros(len(shares), np.int64)
     np.add.at(used_bytes, owners, sizes)
-    if arrays.all_true(used_bytes <= arrays.ints(limits_bytes)):
+    if not np.count_nonzero(used_bytes > arrays.ints(limits_bytes)):
         return owners
     return arrays.ints(_skipping_full(turns.tolist(), sizes.tolist(), limits_bytes))
 

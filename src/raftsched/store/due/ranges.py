@@ -118,7 +118,7 @@ def unpack(ranges: Records) -> Entries:
     """Returns the entries of these ranges, in the same order."""
     firsts = Entries(*(ranges[field].astype(np.int64) for field in ("job", "due_ms", "execution", "entry_type")))
     sizes = arrays.ints(ranges["size"])
-    if arrays.all_true(sizes == 1):
+    if not np.count_nonzero(sizes != 1):
         return firsts
     jobs, due_ms, executions, entry_types = (column.repeat(sizes) for column in firsts)
     offsets = arrays.id_range(0, len(jobs)) - (sizes.cumsum() - sizes).repeat(sizes)

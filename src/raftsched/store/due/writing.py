@@ -139,7 +139,7 @@ class DueIndex:
         touched = arrays.distinct(np.maximum(stored.searchsorted(wanted) - 1, 0))
         entries = ranges.unpack(stored.take(touched).view(DUE_RANGE))
         is_named = np.fromiter(map(set(named).__contains__, entries.due_keys()), np.bool_)
-        if arrays.any_true(is_named):
+        if np.count_nonzero(is_named):
             self._rewrite(chunks, ranges.merged(_without(stored, touched), ranges.pack(*entries.at(~is_named))))
         return entries.at(is_named)
 

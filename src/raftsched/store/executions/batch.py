@@ -141,7 +141,7 @@ class ExecutionBatch:
         return ExecutionBatch(ids, records, {one: tails[one] for one in candidates.tolist() if one in tails})
 
     def where(self, mask: Mask) -> "ExecutionBatch":
-        return self if arrays.all_true(mask) else self.take(mask.nonzero()[0])
+        return self if np.count_nonzero(mask) == len(mask) else self.take(mask.nonzero()[0])
 
     def changed(self, *, tails: Mapping[int, bytes] | None = None, **fields: Ints | int) -> "ExecutionBatch":
         """Returns the executions with these fields replaced, each by an array or by one value for all."""

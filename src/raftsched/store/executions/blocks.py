@@ -141,7 +141,7 @@ class ExecutionBlock:
             return self._decoded.part(start, start + len(wanted))
         order = ids.argsort(kind="stable")
         found = order.take(ids[order].searchsorted(wanted), mode="clip")
-        if not arrays.all_true(ids[found] == wanted):
+        if np.count_nonzero(ids[found] != wanted):
             raise StoreCorrupt("an execution is not in the block that it points to")
         return self.executions(found)
 

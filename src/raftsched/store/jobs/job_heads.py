@@ -57,7 +57,7 @@ class JobHeads:
 
     def __init__(self, writer: Writer, jobs: Ints) -> None:
         pages = _Pages(writer, jobs)
-        if not arrays.all_true(pages.has_entry):
+        if np.count_nonzero(pages.has_entry) < len(jobs):
             # Before level 4, a job's head and definition shared one row. No scan migrates such rows: each is split
             # here, when its job next fires.
             job_table.split(writer, arrays.as_keys(np.sort(jobs[~pages.has_entry])))
@@ -88,7 +88,7 @@ def profiles_of(reads: Reads, jobs: Ints) -> Ints:
     """Returns the profile id of each job, or 0 if the job does not exist. It works at every level."""
     pages, found = _Pages(reads, jobs), np.zeros(len(jobs), np.int64)
     found[pages.has_entry] = pages.entries["profile"][pages.places[pages.has_entry]]
-    if not arrays.all_true(pages.has_entry):
+    if np.count_nonzero(pages.has_entry) < len(jobs):
         job_rows = job_table.get_each(reads, arrays.as_keys(jobs[~pages.has_entry]))
         found[~pages.has_entry] = [keys.unpack_small_id(row[rows.JOB_PROFILE]) if row else 0 for row in job_rows]
     return found

@@ -1,5 +1,7 @@
 """Puts executions that have become PENDING into their ready queues, from level 4 on."""
 
+import numpy as np
+
 from raftsched.state.context import ApplyContext
 from raftsched.store import arrays
 from raftsched.store.executions.batch import ExecutionBatch
@@ -9,7 +11,7 @@ MIGRATED_AT_ONCE = 2_000
 
 
 def make_ready(context: ApplyContext, batch: ExecutionBatch) -> None:
-    if len(batch) and not arrays.any_true(batch.records["suspicion"] > 0):
+    if len(batch) and not np.count_nonzero(batch.records["suspicion"] > 0):
         context.ready.add(batch.ids, batch["profile"])
         return
     for suspicion, positions in arrays.positions_by_value(batch["suspicion"]):

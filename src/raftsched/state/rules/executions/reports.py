@@ -51,7 +51,7 @@ def match(
     has_token = found["token"] == tokens[positions]
     is_valid = has_token & is_in(found, states)
     stale: list[int] = []
-    if len(found) < len(ids) or not arrays.all_true(is_valid):
+    if np.count_nonzero(is_valid) < len(ids):
         is_stale = np.ones(len(ids), np.bool_)
         is_stale[positions[is_valid | (has_token & is_repeat(found))]] = False
         stale = list(dict.fromkeys(id_columns.unpack_ids(arrays.pack(ids[is_stale]))))

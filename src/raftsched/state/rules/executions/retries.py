@@ -25,7 +25,7 @@ def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: by
 def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) -> None:
     """Returns one or more executions to the ready queue, because their backoff has ended."""
     waiting = context.executions.read(np.sort(arrays.ints(executions)))
-    if not arrays.all_true(is_in(waiting, RETRY)):
+    if np.count_nonzero(is_in(waiting, RETRY)) < len(waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
     # Clear the time of the retry. It is the first field of the *tail*, the optional end of an execution's row.
     # A tail implies an earlier attempt, so an execution that was only deferred by its job key loses its tail.

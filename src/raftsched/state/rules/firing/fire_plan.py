@@ -60,11 +60,11 @@ class FirePlan:
         # Whether the job has a start deadline, `max_runs`, or an overlap policy that lists its unfinished executions.
         self.needs_tracking = self._having(lambda traits: not traits.fires_in_batches)
 
-        if arrays.any_true(self.needs_tracking):
+        if np.count_nonzero(self.needs_tracking):
             self._check_tracking_policies()
         if np.count_nonzero(heads.records["last_execution"]) or context.tracked:
             self._find_overlaps()
-        if arrays.any_true(self.recurs):
+        if np.count_nonzero(self.recurs):
             self._find_ticks()
             self._record_overlaps()
 
@@ -79,7 +79,7 @@ class FirePlan:
         has_run = skips & (last != 0)
         # A one-off that was triggered before its time runs again, so it may get two unfinished executions.
         self.fires_singly |= has_run & ~self.recurs
-        if arrays.any_true(asked := has_run & self.recurs):
+        if np.count_nonzero(asked := has_run & self.recurs):
             self.overlaps[asked] = _IS_UNFINISHED[self._context.executions.statuses(last[asked])]
         if self._context.tracked:
             # Usually only the newest execution can be unfinished. These jobs have an older one, as after a replay.
@@ -92,7 +92,7 @@ class FirePlan:
             # The overlap policy of a job that has replaced another also counts the runs of its predecessor.
             self.fires_singly |= self.recurs & self._among(context.successors)
         # The next due time is derived from `jitter_ms`, which is wrong if `catch_up_interval` has postponed the job.
-        if arrays.any_true(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
+        if np.count_nonzero(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
             has_jitter = self._having(lambda traits: traits.jitter_ms > 0)
             self.fires_singly |= self.recurs & is_paced & (has_jitter | (self.jitter_ms != 0))
         # It is also wrong if a negative due time was raised to 0.
@@ -112,7 +112,7 @@ class FirePlan:
         self.fires_singly |= ticking & has_own_catch_up & (is_behind | is_missed)
         # The tracking policies were checked for `fire_ms`, and may decide otherwise for a later tick.
         self.fires_singly |= ticking & self.needs_tracking & is_irregular
-        if arrays.any_true(late := ticking & is_irregular & ~self.fires_singly):
+        if np.count_nonzero(late := ticking & is_irregular & ~self.fires_singly):
             self._catch_up(late)
 
     def _catch_up(self, chosen: Mask) -> None:
@@ -147,7 +147,7 @@ class FirePlan:
         return _TickDecision(fire_ms, next_ms or 0, passed, before_ms)
 
     def _record_overlaps(self) -> None:
-        if arrays.any_true(chosen := self.overlaps & ~self.fires_singly):
+        if np.count_nonzero(chosen := self.overlaps & ~self.fires_singly):
             reason = execution_pb2.SKIP_REASON_OVERLAP
             for packed_job, schedule, tick_ms, _ in self._each(chosen):
                 skipped.record(self._context, self._timetable(schedule), packed_job, reason, tick_ms, tick_ms, 1)
