@@ -1,10 +1,9 @@
 /** The children of one spawn: the pages in which they are uploaded, and the handle that reads and cancels them. */
 
 import { create } from "@bufbuild/protobuf";
-import { encodedSize, MAX_BULK_BYTES, MAX_BULK_JOBS, type NewJob } from "./client.js";
+import { type Client, encodedSize, MAX_BULK_BYTES, MAX_BULK_JOBS, type NewJob } from "./client.js";
 import { invalid } from "./errors.js";
-import { PermanentError } from "./failures.js";
-import type { Flow } from "./flow.js";
+import { PermanentError, type Suspended } from "./failures.js";
 import { type Child, ChildService } from "./gen/raftsched/v1/child_pb.js";
 import { type Job, JobSchema, JobState } from "./gen/raftsched/v1/job_pb.js";
 import { jobOf } from "./job-options.js";
@@ -22,20 +21,27 @@ export class ChildFailed extends PermanentError {
   }
 }
 
+/** The run of the handler that has spawned the children. `Flow` provides it. */
+interface Parent {
+  readonly lease: { executionId: bigint; token: bigint };
+  readonly call: Client["call"];
+  readonly suspended?: Suspended;
+}
+
 /** The jobs of one spawn, whose results have the type `R`. */
 export class Children<R> {
-  readonly #flow: Flow;
+  readonly #parent: Parent;
   readonly #spawn: number;
   readonly #decode: Decoder<R>;
 
   constructor(
-    flow: Flow,
+    parent: Parent,
     spawn: number,
     /** The number of children. */
     readonly size: number,
     decode: Decoder<R>,
   ) {
-    this.#flow = flow;
+    this.#parent = parent;
     this.#spawn = spawn;
     this.#decode = decode;
   }
@@ -63,15 +69,15 @@ export class Children<R> {
   /** Cancels the unfinished children, with their descendants. These children can then no longer fail the parent. */
   async cancel(): Promise<void> {
     // A `catch` or `finally` block also runs when the handler leaves for a wait.
-    if (this.#flow.suspended) throw this.#flow.suspended;
-    await this.#flow.call(ChildService.method.cancelChildren, { ...this.#flow.lease, spawn: this.#spawn });
+    if (this.#parent.suspended) throw this.#parent.suspended;
+    await this.#parent.call(ChildService.method.cancelChildren, { ...this.#parent.lease, spawn: this.#spawn });
   }
 
   async *#list(filter: { withResults?: boolean; failedOnly?: boolean }): AsyncGenerator<Child> {
-    const request = { ...filter, executionId: this.#flow.lease.executionId, spawn: this.#spawn, pageSize: 1_000 };
+    const request = { ...filter, executionId: this.#parent.lease.executionId, spawn: this.#spawn, pageSize: 1_000 };
     let pageToken = "";
     do {
-      const page = await this.#flow.call(ChildService.method.listChildren, { ...request, pageToken });
+      const page = await this.#parent.call(ChildService.method.listChildren, { ...request, pageToken });
       yield* page.children;
       pageToken = page.nextPageToken;
     } while (pageToken);

@@ -2,9 +2,8 @@
 
 import { status } from "@grpc/grpc-js";
 import { Children, type Items, pagesOf } from "./children.js";
-import type { NewJob } from "./client.js";
+import type { Client, NewJob } from "./client.js";
 import { invalid, isRetryable, RaftschedError } from "./errors.js";
-import type { Backend, Execution } from "./execution.js";
 import { PermanentError, Snooze, Suspended, WaitTimeout } from "./failures.js";
 import { type CheckWaitResponse, ChildService, WaitOutcome } from "./gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "./gen/raftsched/v1/execution_pb.js";
@@ -39,9 +38,9 @@ export class Flow {
   /** Counts the waits that have had an outcome, by what they waited for. */
   readonly #repeats = new Map<string, number>();
   readonly lease: { executionId: bigint; token: bigint };
-  readonly call: Backend["call"];
+  readonly call: Client["call"];
 
-  constructor(execution: Execution, backend: Backend) {
+  constructor(execution: { id: bigint; token: bigint; signal: AbortSignal }, backend: Pick<Client, "call">) {
     this.lease = { executionId: execution.id, token: execution.token };
     this.call = (method, request) =>
       backend.call(method, request, { signal: execution.signal }).catch((error) => {

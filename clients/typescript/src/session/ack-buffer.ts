@@ -2,7 +2,7 @@
 
 import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
-import type { Lease } from "./leases.js";
+import type { Lease } from "./held.js";
 import { messageOf, type Report, sizeOf } from "./reports.js";
 import { type Stream, streamAfter } from "./stream.js";
 

@@ -2,13 +2,7 @@
 
 import { nowMs } from "./clock.js";
 import { TICK_MS } from "./shared.js";
-import type { Stream } from "./stream.js";
-
-/** An amount of unused credit. Of its `total`, `slots` have a free slot each, and the rest is prefetch. */
-export interface Credit {
-  readonly total: number;
-  readonly slots: number;
-}
+import type { Credit, Stream } from "./stream.js";
 
 /** `freeSlots` is negative while executions wait for a slot. `Prefetch.estimate` describes the other fields. */
 export interface Demand {

@@ -5,6 +5,7 @@ import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { type Batch, type IdKey, keyOf } from "./batch.js";
 import { nowMs } from "./clock.js";
+import type { HeldBatch, Lease } from "./held.js";
 import { allowedWaitMs, MAX_WAIT_MS, MIN_STALL_MS, MIN_WAIT_MS, type Prefetch } from "./prefetch.js";
 import { groupBy } from "./reports.js";
 import { LeaseStates, type Outcome, State, type ToHandlers } from "./shared.js";
@@ -24,41 +25,6 @@ const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
   [CancelReason.RUN_TIMEOUT]: "RUN_TIMEOUT",
   [CancelReason.REPLACED]: "REPLACED",
 };
-
-/** The outcome is set when the lease ends. If it has neither a result nor a failure, its result is in shared memory. */
-export interface Lease extends Outcome {
-  readonly serial: number;
-  readonly key: IdKey;
-  readonly batch: HeldBatch;
-  readonly index: number;
-  /** Whether the outcome is in the ack buffer, or the lease was abandoned. Its handler may still be running. */
-  ended: boolean;
-  /** When the handler was stopped, by `nowMs`, or 0. A lease that is stopped and not ended is cleaning up at shutdown. */
-  stoppedMs: number;
-  /** The stream on which the Started message was sent, if it has been sent. */
-  startedOver?: Stream;
-  progress?: ProgressReport;
-  sentProgress?: ProgressReport;
-  progressDueMs?: number;
-}
-
-/** The executions of one LeaseBatch. */
-interface HeldBatch {
-  readonly token: bigint;
-  readonly states: LeaseStates;
-  readonly receivedMs: number;
-  readonly received: Batch;
-  /** The shortest time that any of its leases may wait for a slot. */
-  readonly waitMs: number;
-  /** The number of its leases in `#byId`. Heartbeats list the token while this is above zero. */
-  held: number;
-  /**
-   * The executions that the worker has returned to the cluster without running them. `releasedOver` is the stream on
-   * which the Release message was sent, if it has been sent.
-   */
-  readonly released: bigint[];
-  releasedOver?: Stream;
-}
 
 export class Leases {
   readonly ackBuffer = new AckBuffer((lease) => this.#forget(lease));

@@ -11,7 +11,7 @@ import {
   NoteSchema,
   WorkerMessageSchema,
 } from "../gen/raftsched/v1/worker_pb.js";
-import type { Lease } from "./leases.js";
+import type { Lease } from "./held.js";
 import { Writer } from "./writer.js";
 
 /** The outcome of an attempt. An ended lease is its own report. With `isInterim`, it is only a progress report. */

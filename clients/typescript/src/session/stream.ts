@@ -17,7 +17,6 @@ import {
 } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "./batch.js";
 import { nowMs } from "./clock.js";
-import type { Credit } from "./credit.js";
 import { Writer } from "./writer.js";
 
 const MAX_PARTS = 1_000;
@@ -31,6 +30,12 @@ export type Incoming = ServerMessage["message"] | { case: "batch"; value: Batch 
 interface Received {
   parts: Incoming[];
   intervalMs?: number;
+}
+
+/** An amount of unused credit. Of its `total`, `slots` have a free slot each, and the rest is prefetch. */
+export interface Credit {
+  readonly total: number;
+  readonly slots: number;
 }
 
 export interface Heartbeat {

@@ -5,7 +5,7 @@ import { status } from "@grpc/grpc-js";
 import { RaftschedError } from "../errors.js";
 import { mask } from "../masking.js";
 import { nowMs } from "./clock.js";
-import type { Lease } from "./leases.js";
+import type { Lease } from "./held.js";
 import { type Liveness, type Settings, TICK_MS } from "./shared.js";
 
 const BLOCKED_AFTER_MS = 500;
