@@ -8,8 +8,10 @@ Importing a test module must not start a thread or use gRPC, since neither survi
 """
 
 import atexit
+import io
 import os
 import sys
+import tempfile
 import traceback
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
@@ -204,13 +206,16 @@ class _Child:
             os._exit(code)
 
     def _separate_output(self) -> None:
-        """Captures output in files of this fork's own, and discards its progress lines."""
-        capture = self._config.pluginmanager.get_plugin("capturemanager")
-        capture.stop_global_capturing()
-        with open(os.devnull, "w") as nothing:
-            os.dup2(nothing.fileno(), sys.stdout.fileno())
-        capture.start_global_capturing()
-        capture.suspend_global_capture()
+        """Discards this fork's progress lines, and gives it separate files for captured output.
+
+        Only the descriptors are replaced, because a module may have kept `sys.stdout` when it was imported.
+        """
+        self._config.get_terminal_writer()._file = io.StringIO()
+        if self._config.getoption("capture") == "fd":
+            captures = self._config.pluginmanager.get_plugin("capturemanager")._global_capturing
+            for capture in (captures.out, captures.err):
+                with tempfile.TemporaryFile() as file:
+                    os.dup2(file.fileno(), capture.tmpfile.fileno(), inheritable=False)
 
     def _take(self) -> pytest.Item | None:
         self._connection.send(None)

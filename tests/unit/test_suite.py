@@ -118,8 +118,8 @@ with open(__file__ + ".imports", "a") as file:
 
 def test_dies(): os._exit(0)
 
-def test_fails():
-    print("some", "output")
+def test_fails(stdout_at_import=sys.stdout):
+    print("some", "output", file=stdout_at_import)
     assert [1] == [2]
 
 def test_computes_in_a_child():
@@ -132,7 +132,7 @@ def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_pat
     output = outcome_of(tmp_path, {"tests/cluster/test_a.py": REAL_TIME, "tests/sim/test_b.py": cpu_bound}, "-n1")
     assert output.splitlines()[-1].startswith("1 failed, 2 passed, 1 error in"), output
     assert "test process 0 ended with exit code 0" in output
-    assert "some output" in output
+    assert re.search(r"Captured stdout call -+\nsome output", output)
     assert (tmp_path / "tests/cluster/test_a.py.imports").read_text() == "once"
     assert re.search(r" 3 +\d+ +[1-9]\d*  tests/cluster\n", output), output
 
@@ -152,7 +152,7 @@ def test_soak(case):
 
 
 def test_a_killed_soak_run_has_printed_its_failures_and_can_be_resumed(tmp_path: Path) -> None:
-    files = {"test_long.py": SOAK, "pytest.ini": "[pytest]\nmarkers = soak\naddopts = -m 'not soak'"}
+    files = {"test_long.py": SOAK, "pytest.ini": "[pytest]\nmarkers = soak\n  hypothesis\naddopts = -m 'not soak'"}
     assert "assert 'fails' != 'fails'" in outcome_of(tmp_path, files, "--soak", BROKEN="yes")
     assert "3 passed, 2 deselected" in outcome_of(tmp_path, {}, "--soak", "--resume", "-n2", BROKEN="")
     assert "4 passed, 1 deselected" in outcome_of(tmp_path, {}, "--soak", BROKEN="")
