@@ -154,6 +154,19 @@ class ChangeCalls(BulkCalls):
             if spec is not None and not any(one is not None and spec.has_times_of(one) for one in known):
                 raise Violation(f"job {record.job_id} was given the schedule {spec}, and never had it")
 
+    async def _update_payloads(self) -> None:
+        """Updates the payloads of the newest jobs, which often have unfinished executions. Runs only if favoured."""
+        for record in [one for one in self._ledger.jobs.values() if one.job_id][-4:]:
+            self._requests += 1
+            job = job_pb2.Job(id=record.job_id, payload=f"{record.key}/{self.number}-u{self._requests}".encode())
+            request = job_pb2.UpdateJobRequest(job=job, update_mask=FieldMask(paths=["payload"]))
+            try:
+                await self._call("update", self._with_request_id(request))
+            except JobStateForbids:
+                self._ledger.count("updates refused JobStateForbids")
+            except JobNotFound:
+                self._check_deleted(record)
+
     async def _wait_until_due(self, record: JobRecord, tick_ms: int) -> None:
         """If negative jitter makes the job due shortly before `tick_ms`, sleeps until between due time and tick."""
         early_ms = -min(0, self._offset_ms(record))

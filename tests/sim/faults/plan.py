@@ -44,6 +44,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
 class FaultPlan:
     """The groups that a simulation draws from, and the seconds between one fault and the next; see pacing.py."""
 
+    # The name of a single kind of fault also counts as a group.
     groups: tuple[str, ...] = tuple(GROUPS)
     every_s: tuple[float, float] = (0.5, 8.0)
     in_bursts: bool = False
@@ -71,7 +72,7 @@ class Faults:
         self._workers = workers
         self.pacing = Pacing(timeline, rng, begin=self._begin, led_term=self._led_term)
         self._later = self.pacing.later
-        self._kinds = [kind for group in plan.groups for kind in GROUPS[group]]
+        self._kinds = [kind for group in plan.groups for kind in GROUPS.get(group, (group,))]
         self._remembered_until_us: dict[int, int] = {}
         self.begun: dict[str, int] = {}
         self._removals = Removals(nodes, timeline, rng, leader=self._leader, up=self._up)
@@ -119,7 +120,7 @@ class Faults:
     def _draw_burst(self) -> None:
         """Chooses one or two groups for the faults of the next burst."""
         groups = self._rng.choices(self._plan.groups, k=self._rng.choice((1, 1, 2)))
-        self._kinds = [kind for group in groups for kind in GROUPS[group]]
+        self._kinds = [kind for group in groups for kind in GROUPS.get(group, (group,))]
 
     def _begin(self) -> None:
         kind = self._rng.choice(self._kinds)
@@ -260,15 +261,31 @@ class Faults:
         restart(self._rng.randint(1, 8))
         return node is not None
 
-    def _transfer(self) -> bool:
+    def _transfer(self, target: int | None = None) -> bool:
         node = self._leader()
-        return node is not None and node.replica.transfer_leadership(None)
+        return node is not None and node.replica.transfer_leadership(target)
 
     def _transfer_often(self) -> bool:
         """Transfers leadership repeatedly, so that terms pass quickly and one node may lead several of them."""
         for _ in range(self._rng.randint(2, 5)):
             self._later((0.0, 3.0), self._transfer)
         return self._transfer()
+
+    def _lead_again(self) -> bool:
+        """Transfers leadership away and back, while the leader's messages to a third node are stalled.
+
+        No group has this fault, since "delays" produces it by chance. A mutant needs it often.
+        """
+        node = self._leader()
+        others = [other for other in self._up() if other is not node]
+        if node is None or len(others) < 2:
+            return False
+        successor, third = self._rng.sample(others, 2)
+        link = (node.number, third.number)
+        self._links.stall([one for one in self._network.connections_of(node.number) if one.parties == link], (2.0, 5.0))
+        self._later((0.2, 0.4), lambda: self._transfer(successor.number))
+        self._later((0.6, 0.8), lambda: self._transfer(node.number))
+        return True
 
     def _step_down(self) -> bool:
         node = self._leader()

@@ -290,8 +290,8 @@ GENERAL_MUTANTS = (
         ("ran with the payload", "and with another before"),
         ("workers",),
         client_pause_s=(0.05, 0.3),
-        fault_s=20.0,
-        first_seed=27,
+        fault_s=10.0,
+        favoured=("_create_due", "_update_payloads") * 3,
     ),
     Mutant(
         "gives a key away",

@@ -68,8 +68,8 @@ _STALE_ROUND = ("that has not begun", "a stale read")
 _READING = {"read_pause_s": (0.0, 1.0), "in_bursts": True, "client_pause_s": (0.5, 3.0)}
 
 GUARD_MUTANTS = (
-    _without("carries_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
-    _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
+    _without("carries_later_term", lambda *_: False, "stays in term", "one_way", "transfer"),
+    _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "delay_leader"),
     _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
     _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),
     _without("is_flushed", lambda *_: True, _NOT_ON_DISKS, "power", "slowness"),
@@ -79,20 +79,21 @@ GUARD_MUTANTS = (
     _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
     Mutant("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
     _without(
-        "is_current_response",
-        lambda *_: True,
-        "'s response of term",
-        "leaders",
-        "connections",
-        every_s=(0.1, 0.6),
-        first_seed=3,
+        "is_current_response", lambda *_: True, "'s response of term", "slow_link", "transfer_often", every_s=(0.3, 1.5)
     ),
     _without("next_after_success", lambda _, after: after, "though none was lost", "slowness", "connections"),
-    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
+    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "restarts", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
     _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=7, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
-    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=49, **_READING),
+    _without(
+        "counted_round",
+        lambda _, number: number,
+        _STALE_ROUND,
+        "lead_again",
+        every_s=(4.0, 7.0),
+        read_pause_s=(0.0, 0.5),
+    ),
     _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=15, **_READING),
 )
 
@@ -110,7 +111,7 @@ RAFT_MUTANTS = (
         "members change one at a time",
         _changing_at_once,
         "changes the members twice at once",
-        ("members",),
+        ("remove_two",),
         nodes=5,
         every_s=(0.3, 2.0),
         client_pause_s=(1.0, 6.0),

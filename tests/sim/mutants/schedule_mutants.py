@@ -157,7 +157,7 @@ SCHEDULE_MUTANTS = (
         "ticks for calendar version",
         (),
         client_pause_s=(0.05, 0.3),
-        fault_s=10.0,
+        fault_s=5.0,
         favoured=("_create", "_change_calendar"),
     ),
     Mutant(
