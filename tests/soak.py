@@ -4,10 +4,18 @@ import os
 
 import pytest
 
+# This is set before the test modules are imported.
+_is_soak_run = False
+
 
 def seeds(default: int, total: int, *, first: int = 0) -> list[object]:
     """Returns `total` consecutive seeds for `parametrize`. All but the first `default` make soak tests."""
     return [pytest.param(first + at, marks=pytest.mark.soak if at >= default else ()) for at in range(total)]
+
+
+def examples(default: int) -> int:
+    """Returns `max_examples` for a costly property test. `--soak` runs the property tests too, with more examples."""
+    return 5 * default if _is_soak_run else default
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -16,8 +24,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.getoption("soak"):
-        config.option.markexpr = "soak"
+    global _is_soak_run
+    if _is_soak_run := config.getoption("soak"):
+        config.option.markexpr = "soak or hypothesis"
         config.pluginmanager.register(Soak(config))
     elif config.getoption("resume"):
         raise pytest.UsageError("--resume needs --soak")

@@ -16,8 +16,8 @@ from tests.sim.mutants import job_key_mutants, tree_mutants
 
 # Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
 # Seed 10 pauses a backfill, and closes a job's next tick. In seed 68, steps overlap that share only a job name.
-# In seed 71, retention keeps a declared job that can never run.
-SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
+# In seed 71, retention keeps a declared job that can never run. Only seed 4 draws `adopt`.
+SEEDS = (4, 10, 17, 18, 22, 68, 71)
 # In seed 1052, one command line cancels a parent and its child.
 TREE_SEEDS = (1052,)
 # In seed 2010, `why` must not advise a bulk replay that a job key would refuse in part.
@@ -35,6 +35,13 @@ def test_the_rules_hold_while_every_operation_is_drawn() -> None:
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
     assert set(made) == {operation.__name__ for operation in OPERATIONS}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [1, 2, 3, 5, 6])
+def test_the_rules_hold_for_further_seeds(seed: int) -> None:
+    faults = trial.run(seed).faults
+    assert not faults, "\n".join(map(str, faults.values()))
 
 
 def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:

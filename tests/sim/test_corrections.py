@@ -10,6 +10,7 @@ from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import HOUR_MS, YEAR_MS
 from tests.sim.simulation import Settings, Simulation, simulate
 from tests.sim.world.timeline import SECOND_US
+from tests.soak import seeds
 
 
 @pytest.fixture
@@ -62,7 +63,7 @@ def test_no_request_is_dated_by_the_old_time_even_if_all_nodes_restart(ahead: Si
     assert {node.live.wall_ms() for node in ahead.nodes} == {ahead.timeline.true_ms}
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 5))])
+@pytest.mark.parametrize("seed", seeds(1, 4, first=1))
 def test_jobs_continue_after_a_correction_amid_other_faults(seed: int) -> None:
     settings = replace(Settings.drawn(seed, fault_s=40, corrected=True), ahead_ms=HOUR_MS)
     assert not simulate(seed, settings=settings).summary.startswith("0 rewinds")

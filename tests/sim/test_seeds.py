@@ -16,15 +16,17 @@ from raftsched.store.due import ranges
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
 from tests.sim.faults import upgrades
-from tests.sim.faults.plan import GROUPS, FaultPlan
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
 # The simulated seconds with faults. The final drain takes additional time.
 FAULT_S = 45.0
 
 
-# Seed 6 has blocks, which have a shorter test of their own.
-@pytest.mark.parametrize("seed", [*range(1, 6), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 11))])
+# The other default seeds have all faults and features of seed 4. Seed 6 has blocks, which have a shorter test.
+@pytest.mark.parametrize(
+    "seed", [1, 2, 3, 5, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (4, 7, 8, 9, 10))]
+)
 def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
     simulate(seed, fault_s=FAULT_S)
 
@@ -35,9 +37,8 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
     assert "stale results" not in outcome.summary
 
 
-def test_workers_say_goodbye_with_and_without_unreported_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(GROUPS, "workers", ("worker_drain",))
-    settings = Settings(fault_s=10.0, plan=FaultPlan(("workers",), every_s=(0.2, 0.8)), favoured=("_create_due",))
+def test_workers_say_goodbye_with_and_without_unreported_attempts() -> None:
+    settings = Settings(fault_s=10.0, plan=FaultPlan(("worker_drain",), every_s=(0.2, 0.8)), favoured=("_create_due",))
     summary = simulate(1, settings=settings).summary
     assert "'goodbyes'" in summary
     assert "'early goodbyes'" in summary
@@ -111,12 +112,9 @@ def test_the_same_seed_gives_the_same_events() -> None:
     assert outputs[0].startswith("seed 7 ")
 
 
-def test_different_seeds_give_different_events() -> None:
-    assert simulate(3, fault_s=5.0).digest != simulate(4, fault_s=5.0).digest
-
-
-def test_several_processes_share_the_seeds() -> None:
-    command = [sys.executable, "-m", "tests.sim", "--seeds", "1..3", "--minutes", "0.1", "--jobs", "2", "--quiet"]
+def test_several_processes_share_the_seeds_and_each_seed_has_other_events() -> None:
+    command = [sys.executable, "-m", "tests.sim", "--seeds", "1..3", "--minutes", "0.1", "--jobs", "2"]
     output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=True).stdout
     assert sorted(line.split()[1] for line in output.splitlines()[:-1]) == ["1", "2", "3"]
+    assert len({line.split()[2] for line in output.splitlines()[:-1]}) == 3
     assert output.splitlines()[-1].startswith("3 seeds, 0 violations []")

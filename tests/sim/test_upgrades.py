@@ -77,4 +77,4 @@ def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pyt
 def test_a_leader_that_does_not_wait_for_all_members_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Upgrade, "_releases", lambda _: {1: NEW})
     with pytest.raises(Violation, match="were not ready"):
-        simulate(1, settings=replace(CALM, fault_s=200.0))
+        simulate(1, settings=replace(CALM, fault_s=200.0, client_pause_s=(5.0, 20.0)))

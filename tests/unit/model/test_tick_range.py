@@ -11,6 +11,7 @@ from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import ticks_after
 from raftsched.model.tick_range import TickRange
 from raftsched.model.zones import offset_periods
+from tests.soak import seeds
 
 # Among their clock changes are some of half an hour, two hours and a whole day, at midnight and at the turn of a year.
 ZONES = (
@@ -32,10 +33,10 @@ def any_expression(rng: random.Random, *, is_sparse: bool = False) -> str:
     return f"{rng.choice(times)} {rng.choice(('*', '0-23', '0-3', '2', '3', '0,23', '*/2'))} {rng.choice(DAYS)}"
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 20))])
+@pytest.mark.parametrize("seed", seeds(1, 50))
 def test_any_schedule_has_the_enumerated_ticks_around_a_clock_change(seed: int) -> None:
     rng = random.Random(seed)
-    for _ in range(400):
+    for _ in range(160):
         compare(rng)
 
 

@@ -16,8 +16,9 @@ from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import EXTEND_TICKS, TickBatch, initial_ticks, more_ticks, ticks_after
 from raftsched.model.tick_search import SEARCH_MAX, TickSearch
-from raftsched.model.zones import TZDATA, Span, zone_names
+from raftsched.model.zones import TZDATA, OffsetPeriod, zone_names
 from raftsched.model.zones import zone as load_zone
+from tests.soak import examples
 
 BERLIN = "Europe/Berlin"
 
@@ -328,7 +329,7 @@ class CountingZones:
     version = TZDATA.version
     lookups = 0
 
-    def offset_periods(self, name: str, year: int) -> tuple[Span, ...]:
+    def offset_periods(self, name: str, year: int) -> tuple[OffsetPeriod, ...]:
         self.lookups += 1
         return TZDATA.offset_periods(name, year)
 
@@ -457,7 +458,7 @@ def scanned_ticks(schedule: CronSchedule, after: datetime) -> Iterator[datetime]
                 break
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 @given(case=schedules())
 def test_ticks_match_a_minute_scan(case: tuple[CronSchedule, datetime]) -> None:
     schedule, after = case
@@ -467,7 +468,7 @@ def test_ticks_match_a_minute_scan(case: tuple[CronSchedule, datetime]) -> None:
     assert ticks_after(schedule, after_ms, count=10_000, until_ms=until_ms) == expected
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 @given(case=schedules(), moves=st.booleans(), cut=st.integers(1, 30))
 def test_ticks_ascend_and_do_not_depend_on_where_a_table_ends(
     case: tuple[CronSchedule, datetime], moves: bool, cut: int

@@ -21,7 +21,7 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("faults", FAULTS)
-@pytest.mark.parametrize(("nodes", "seed"), [(3, 0), (3, 1), (5, 0)])
+@pytest.mark.parametrize(("nodes", "seed"), [(3, 0), (5, 0), pytest.param(3, 1, marks=pytest.mark.soak)])
 def test_raft_keeps_its_promises_under_random_faults(tmp_path: Path, nodes: int, seed: int, faults: str) -> None:
     cluster = SimCluster(
         tmp_path, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000

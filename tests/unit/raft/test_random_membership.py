@@ -73,7 +73,12 @@ class MembershipChaos(Chaos):
 
 @pytest.mark.parametrize(
     ("nodes", "seed", "faults"),
-    [*((3, seed, faults) for seed in (0, 3) for faults in FAULTS), (1, 2, "calm"), (5, 3, "everything")],
+    [
+        *((3, 0, faults) for faults in FAULTS),
+        (1, 2, "calm"),
+        (5, 3, "everything"),
+        *(pytest.param(3, 3, faults, marks=pytest.mark.soak) for faults in FAULTS),
+    ],
 )
 def test_raft_keeps_its_promises_while_nodes_come_and_go(tmp_path: Path, nodes: int, seed: int, faults: str) -> None:
     run(tmp_path, nodes, seed, faults)

@@ -26,6 +26,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, worker_pb2, workflow_pb2
+from tests.soak import seeds
 from tests.unit.state.support.alerts import alert_events, put_channel, put_rule
 from tests.unit.state.support.applications import drawn_application
 from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, Node, ack_command, create_command, wrapped
@@ -101,7 +102,7 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
         yield commands.BulkSlice(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
 
 
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 90))])
+@pytest.mark.parametrize("seed", seeds(3, 90))
 def test_replicas_agree_and_keep_their_invariants(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

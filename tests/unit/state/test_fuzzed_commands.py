@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.store import id_columns, keys
+from tests.soak import seeds
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, profile
 
 STEPS = 120
@@ -224,7 +225,7 @@ def nodes(tmp_path: Path) -> Iterator[tuple[Node, Replica, Replica]]:
         node.machine.close()
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(4, 12))
 def test_no_command_stops_a_machine_and_all_machines_agree(
     nodes: tuple[Node, Replica, Replica], seed: int, tmp_path: Path
 ) -> None:

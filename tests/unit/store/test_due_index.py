@@ -15,6 +15,7 @@ from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
+from tests.soak import seeds
 from tests.unit.state.support.due_entries import due_entries
 
 # Times around this one contain bytes 0x00, 0x7f, 0x80 and 0xff, which a comparison of strings must not treat specially.
@@ -145,7 +146,7 @@ def digest_after_random_changes(store: Store, seed: int, *, restarts: bool) -> b
     return both.writer.take_digest(keys.pack_id(both.writer.written_rows))
 
 
-@pytest.mark.parametrize("seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(6, 40))])
+@pytest.mark.parametrize("seed", seeds(4, 40))
 def test_random_changes_match_a_set_of_keys_whenever_a_replica_restarts(tmp_path: Path, seed: int) -> None:
     with open_store(tmp_path / "steady") as steady, open_store(tmp_path / "restarted") as restarted:
         expected = digest_after_random_changes(steady, seed, restarts=False)

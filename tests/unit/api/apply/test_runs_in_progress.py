@@ -10,6 +10,7 @@ from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolic
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, Result
 from raftsched.state.rules.executions import completions
+from tests.soak import seeds
 from tests.unit.api.apply.support import downstream, handlers_in, lease, outcomes, run_all
 from tests.unit.api.support import Api
 
@@ -43,7 +44,7 @@ class Worker:
             self.log.append(("start", handler))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(16, 40))
 async def test_a_replacement_keeps_the_order_of_a_tick(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

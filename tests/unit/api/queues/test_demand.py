@@ -7,6 +7,7 @@ import pytest
 
 from raftsched.client import InvalidField, JobSpec, LimitScope
 from raftsched.state.queries import demand
+from tests.soak import seeds
 from tests.unit.api.harness import Harness
 
 QUEUES = ("default", "mail")
@@ -29,7 +30,7 @@ async def test_demand_counts_due_ready_and_running_work(harness: Harness) -> Non
 
 
 @pytest.mark.parametrize("scope", [LimitScope.QUEUE, LimitScope.TENANT, LimitScope.HANDLER, "key"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(1, 3))
 async def test_demand_is_what_an_unbounded_worker_gets(harness: Harness, scope: LimitScope | str, seed: int) -> None:
     client, core, rng = harness.client, harness.core, random.Random(seed)
 

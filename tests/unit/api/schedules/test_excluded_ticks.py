@@ -136,10 +136,11 @@ def test_every_tick_either_runs_or_is_excluded() -> None:
     assert not may_exclude(schedule, until_ms + DAY_MS, until_ms + 2 * DAY_MS)
 
 
-async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:
+@pytest.mark.parametrize("hours", [4, pytest.param(48, marks=pytest.mark.soak)])
+async def test_a_long_closure_is_listed_in_several_pages(api: Api, hours: int) -> None:
     await put(api, (START_MS, START_MS + 30 * DAY_MS))
     job = await create(api, "* * * * * *")
-    api.core.now_ms += round(timedelta(days=2).total_seconds() * 1000)
+    api.core.now_ms += round(timedelta(hours=hours).total_seconds() * 1000)
     api.core.fire()
     request = execution_pb2.ListOccurrencesRequest(job_id=job)
     count = pages = 0
@@ -154,8 +155,8 @@ async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:
         if not page.next_page_token:
             break
         request.page_token = page.next_page_token
-    assert count == 2 * 86_400
-    assert pages == 48
+    assert count == hours * 3_600
+    assert pages == hours
 
 
 async def test_a_page_evaluates_a_bounded_number_of_ticks_however_few_are_excluded(

@@ -11,6 +11,7 @@ from raftsched.state.results import Done
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
+from tests.soak import examples
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_command, replayed
 from tests.unit.state.support.restamps import NEW, OLD, jobs, minute, replace, ticks
@@ -295,7 +296,7 @@ def test_outdated_tick_tables_are_known_after_a_restart(node: Node) -> None:
     assert node.machine.schedules_to_replace("2026b", 10) == [need]
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(12), deadline=None)
 @given(
     old=st.sets(st.integers(1, 40), min_size=1),
     new=st.sets(st.integers(1, 40)),

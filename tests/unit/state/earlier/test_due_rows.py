@@ -14,6 +14,7 @@ from raftsched.state.results import Fired
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.columns import Segment, within_chunks
+from tests.soak import examples
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node
 
 ADJACENT_IDS = keys.ADJACENT_IDS
@@ -197,5 +198,5 @@ class DueIndex(RuleBasedStateMachine):
         assert not self.context.due.contains(keys.due(1, START_MS + 7))
 
 
-DueIndex.TestCase.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
+DueIndex.TestCase.settings = settings(max_examples=examples(20), stateful_step_count=25, deadline=None)
 test_any_order_of_changes_leaves_what_a_set_of_keys_would_hold = DueIndex.TestCase

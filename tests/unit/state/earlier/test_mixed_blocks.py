@@ -12,6 +12,7 @@ from raftsched.state.earlier.scheduler.lanes import Lanes
 from raftsched.state.results import Fired
 from raftsched.store import id_columns, keys
 from raftsched.v1 import limit_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
 from tests.unit.state.support.mixed import mixed_command
 
@@ -52,7 +53,7 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
     return blocks
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(2, 6))
 def test_fast_paths_and_the_order_of_ids_do_not_change_what_is_leased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -12,6 +12,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.scheduler import blocks, cursors, eased_lanes, tenant_queues
 from raftsched.v1 import limit_pb2
+from tests.soak import seeds
 from tests.unit.state.support.call_counts import calls_of
 from tests.unit.state.support.machines import QUEUE, Node, cancel_command, create_command
 from tests.unit.state.support.workers import open_with
@@ -203,7 +204,7 @@ def run_with_shared_keys(node: Node, rng: random.Random) -> None:
             rng.choice([node.ack, node.release])(block.token, block.executions)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))])
+@pytest.mark.parametrize("seed", seeds(2, 40))
 def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -18,6 +18,7 @@ from raftsched.state.results import Leased
 from raftsched.state.scheduler import tenant_queues
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
+from tests.soak import examples
 from tests.unit.state.support.machines import LEASED, RUNNING, Node
 
 QUEUES = ("a", "b")
@@ -237,7 +238,7 @@ class ManyLanesInAnyOrder(LimitsInAnyOrder):
     throttled_singly = 0
 
 
-LimitsInAnyOrder.TestCase.settings = settings(max_examples=12, stateful_step_count=30, deadline=None)
+LimitsInAnyOrder.TestCase.settings = settings(max_examples=examples(7), stateful_step_count=30, deadline=None)
 ManyLanesInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
 test_limits_in_any_order = LimitsInAnyOrder.TestCase
 test_limits_of_many_lanes_in_any_order = ManyLanesInAnyOrder.TestCase

@@ -14,6 +14,7 @@ from raftsched.state.rules.executions.missing_handlers import REMEMBERED_MS
 from raftsched.state.scheduler.ring import Ring
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import DEAD_LETTER, PENDING, QUEUE, Node
 from tests.unit.state.support.updates import update
 from tests.unit.state.support.workers import crash, open_with, settings_of
@@ -120,7 +121,7 @@ def test_an_execution_that_no_worker_can_run_follows_its_jobs_update(node: Node,
     assert settings_of(node, node.lease(session, 1), "handler") == [runs]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(1, 4))
 def test_a_replica_that_keeps_restarting_leases_the_same(node: Node, tmp_path: Path, seed: int) -> None:
     """Worker groups' views, throttling and the counts of suspects exist only in memory, and must not affect leases."""
     rng = random.Random(seed)

@@ -13,6 +13,7 @@ from raftsched.store.files import structure
 from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
+from tests.soak import seeds
 
 ROWS = 600
 FLIPS = 400
@@ -95,7 +96,7 @@ def test_the_error_for_a_foreign_file_names_it(tmp_path: Path) -> None:
         check_structure(other)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(1, 4))
 def test_a_flipped_bit_is_found_or_changes_the_content_hash_or_does_nothing(
     whole: Path, tmp_path: Path, seed: int
 ) -> None:

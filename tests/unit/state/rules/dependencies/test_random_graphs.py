@@ -11,6 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.store import id_columns, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.soak import examples
 from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, PENDING, SUCCEEDED, Node
 
@@ -79,7 +80,7 @@ def random_graph(rng: random.Random, count: int, shape: str) -> tuple[list[list[
     return upstreams, rules
 
 
-@settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=examples(12), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(2, 60), shape=st.sampled_from(["chain", "diamonds", "any"]))
 def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> None:
     rng = random.Random(seed)
@@ -225,7 +226,7 @@ class TickModel:
             self.ended[(number, tick)] = F
 
 
-@settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=examples(12), deadline=None, suppress_health_check=list(HealthCheck))
 @given(seed=st.integers(0, 1 << 32), count=st.integers(4, 14))
 def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed: int, count: int) -> None:
     rng = random.Random(seed)

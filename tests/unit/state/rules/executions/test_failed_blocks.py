@@ -19,6 +19,7 @@ from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.results import Acknowledged
 from raftsched.store import id_columns, keys
 from raftsched.v1 import execution_pb2, worker_pb2
+from tests.soak import seeds
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.support.machines import LEASED, SUCCEEDED, Node, create_command, profile
 
@@ -92,7 +93,7 @@ def history(node: Node, seed: int, level: int) -> list[object]:
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(2, 6))
 def test_blocks_end_as_single_failures_do(node: Node, tmp_path: Path, seed: int) -> None:
     singly = Node(tmp_path / "singly", level=levels.LEVEL_3)
     with closing(singly.machine):

@@ -12,6 +12,7 @@ from raftsched.state.memory import next_ticks
 from raftsched.state.results import Fired
 from raftsched.state.rules.firing.fire_plan import FirePlan
 from raftsched.v1 import job_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, minute, minutely
 
 CATCH_UP: list[dict[str, int]] = [
@@ -63,7 +64,7 @@ def history(node: Node, seed: int) -> list[object]:
 
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4])
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
+@pytest.mark.parametrize("seed", seeds(2, 12))
 def test_any_mix_fires_as_it_does_singly(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -12,6 +12,7 @@ from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.rules.occurrences import processed_ticks
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.soak import examples
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.jitter import ALLOW, AROUND, JOBS, WINDOW_MS, early_job, minutes, offset_ms
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
@@ -40,10 +41,11 @@ def run_until(node: Node, until_ms: int) -> None:
 
 @pytest.mark.parametrize("settings", [{"ticks_ms": minutes(range(10, 70, 10))}, {"every_ms": 10 * MINUTE_MS}])
 @pytest.mark.parametrize("policy", [LATEST, ALL, NONE])
+@pytest.mark.parametrize("count", [10, pytest.param(40, marks=pytest.mark.soak)])
 def test_each_tick_is_due_within_the_window_at_the_same_offset(
-    node: Node, settings: dict[str, Any], policy: int
+    node: Node, settings: dict[str, Any], policy: int, count: int
 ) -> None:
-    many = node.create(40, due_ms=minute(10), overlap=ALLOW, catch_up=policy, **AROUND, **settings)
+    many = node.create(count, due_ms=minute(10), overlap=ALLOW, catch_up=policy, **AROUND, **settings)
     offset = {job: offset_ms(node, job) for job in many}
     assert min(offset.values()) < -WINDOW_MS // 2
     assert max(offset.values()) > WINDOW_MS // 2
@@ -110,7 +112,7 @@ CHANGES = st.fixed_dictionaries(
 )
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(20), deadline=None)
 @given(
     changes=st.lists(CHANGES, max_size=3),
     policy=st.sampled_from([LATEST, ALL]),
@@ -363,7 +365,7 @@ def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> Non
     node.check()
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(15), deadline=None)
 @given(boundary=st.integers(0, 40), at=st.integers(0, 40), phase=st.integers(0, 9), final=st.booleans())
 @on_usual_path
 def test_ticks_that_change_are_neither_lost_nor_repeated(

@@ -9,6 +9,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, replayed
 
 SKIP = job_pb2.OVERLAP_POLICY_SKIP
@@ -149,7 +150,7 @@ class Run:
         self.node.check()
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(2, 8))
 def test_every_history_matches_the_model(node: Node, seed: int, tmp_path: Path) -> None:
     run = Run(node, seed)
     for _ in range(150):

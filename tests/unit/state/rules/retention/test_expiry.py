@@ -15,6 +15,7 @@ from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from tests.soak import seeds
 from tests.unit.state.support.graphs import Graph, random_rules
 from tests.unit.state.support.machines import MINUTE_MS, Node, replayed
 from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes, succeed_all
@@ -141,7 +142,7 @@ class Trial:
         self.reclaim()
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(4, 60))])
+@pytest.mark.parametrize("seed", seeds(2, 60))
 def test_retention_removes_what_the_oracle_does(tmp_path: Path, seed: int) -> None:
     node = Node(tmp_path / "state", level=levels.LEVEL_3)
     trial = Trial(node, seed)

@@ -13,6 +13,7 @@ from raftsched.model.limits import HOUR_MS
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from tests.soak import seeds
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, Node, minutely, replayed
 
 STEPS = 250
@@ -83,7 +84,7 @@ def step(node: Node, rng: random.Random, session: int) -> None:
         assert before <= {key for key, _ in node.table("executions")}
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(2, 6))
 def test_retention_keeps_every_index_consistent(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     node = Node(tmp_path / "state")
