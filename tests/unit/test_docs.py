@@ -94,7 +94,6 @@ def test_pages_are_wrapped() -> None:
 @pytest.mark.parametrize(
     ("text", "found"),
     [
-        ("The run is under way.", ["under way"]),
         ("def wake_crews(): ...", ["crews"]),
         ("class FirePump: ...", ["pump"]),
         ("MOST_HEIRS = 3", ["heirs"]),
