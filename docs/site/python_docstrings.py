@@ -10,6 +10,8 @@ from typing import Any
 
 import griffe
 
+from raftsched import client
+
 # Griffe keeps the syntax trees of the whole package. At the default threshold, scanning them slows the build markedly.
 gc.set_threshold(200_000)
 
@@ -45,8 +47,10 @@ class MarkdownDocstrings(griffe.Extension):
                 cls.del_member(name)
             elif isinstance(member, griffe.Attribute) and not (name.startswith("_") or member.labels & _OWN_SECTION):
                 if member.value and "class-attribute" not in member.labels:
-                    # The constructor sets it, and subclasses inherit its section. The assigned expression is internal.
+                    # The expression that the constructor assigns is internal.
                     member.value = None
+                if cls.name not in client.__all__:
+                    # It may be a base of Worker or Client, which inherit members but not docstrings.
                     continue
                 cls.del_member(name)
                 # A dataclass's signature already shows its fields.
