@@ -9,6 +9,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, TooManyRequests
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
+from raftsched.store import keys
 from raftsched.store.jobs import task_versions
 
 # The limits for one namespace. Stopped versions are remembered, so that an old worker that returns is not the newest.
@@ -44,13 +45,15 @@ def apply_declare_tasks(context: ApplyContext, command: DeclareTasks) -> Done:
     if not use.sessions:
         use.since_ms = context.now_ms
     if not (use.sessions and session):
-        versions.revision += 1
+        versions.revision = context.token
     if session:
         use.sessions += 1
         writer.put(table, task_versions.session_key(session, namespace), digest)
     else:
         versions.uses.sort(key=lambda one: one.digest == digest)
     _store(context, namespace, versions, digest)
+    if not command.version.schedules:
+        forget_if_unused(context, namespace)
     return Done()
 
 
@@ -61,6 +64,18 @@ def withdraw(context: ApplyContext, session: int) -> None:
         versions = task_versions.of_namespace(context.writer, namespace)
         _leave(context, versions, digest)
         _store(context, namespace, versions, digest)
+        forget_if_unused(context, namespace)
+
+
+def forget_if_unused(context: ApplyContext, namespace: str) -> None:
+    """Removes the versions of a namespace that has neither a running version nor, by its interned name, any job."""
+    writer, table = context.writer, context.tables.task_versions
+    uses = task_versions.of_namespace(writer, namespace).uses
+    has_jobs = writer.get(context.tables.interned, keys.interned(keys.NAMESPACE, namespace)) is not None
+    if uses and not has_jobs and not any(one.sessions for one in uses):
+        for one in uses:
+            writer.delete(table, task_versions.version_key(namespace, one.digest))
+        writer.delete(table, task_versions.namespace_key(namespace))
 
 
 def _use_of(versions: TaskVersions, digest: bytes) -> TaskVersionUse:

@@ -18,6 +18,7 @@ import lmdb
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.state.commands import declare_tasks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, tenant_slot
@@ -240,6 +241,8 @@ def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> Non
             removed_names.append(keys.interned(kind, value.decode()))
         if kind == keys.QUEUE:
             queues.append(value.decode())
+        elif kind == keys.NAMESPACE:
+            declare_tasks.forget_if_unused(context, value.decode())
     if queues:
         context.queues.forget(queues)
         context.ready.forget_queues(queues)
