@@ -15,7 +15,7 @@ SETTINGS = Settings(fault_s=25.0, clients=3, plan=FaultPlan(("crashes",)), has_d
 
 def test_replicas_deploy_at_once_under_faults() -> None:
     summary = simulate(1, settings=SETTINGS).summary
-    assert all(outcome in summary for outcome in ("UPDATED", "REPLACED", "ALREADY_RAN"))
+    assert all(outcome in summary for outcome in ("UPDATED", "REPLACED", "ALREADY_RAN", "task schedules"))
 
 
 def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

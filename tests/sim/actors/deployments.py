@@ -43,6 +43,7 @@ class Deployer(SimClient):
             await asyncio.sleep(self._rng.uniform(0.1, 3.0))
             try:
                 await self._rng.choice(choices)()
+                await self._declare_tasks()
             except (NoResponse, NodeTooOld, WorkflowNotFound) as error:
                 self._ledger.count(type(error).__name__)
         self.has_ended = True
@@ -59,6 +60,17 @@ class Deployer(SimClient):
     async def _deploy_other(self) -> None:
         foreign = job("foreign", name="foreign", cron={"expression": "*/5 * * * * *"})
         await self._call("Apply", apply_pb2.ApplyRequest(application="other", jobs=[foreign], prune=True))
+
+    async def _declare_tasks(self) -> None:
+        """Declares a random version for a worker's session, or as a script. Every version has the schedule "task"."""
+        sessions = {0, *(session for node in self._nodes if node.is_up for session in node.live.machine.sessions)}
+        request = apply_pb2.SyncSchedulesRequest(session=self._rng.choice(sorted(sessions)), tasks={"application": "a"})
+        for name in ("task", "optional task")[: self._rng.randint(1, 2)]:
+            cron = {"expression": self._rng.choice(("*/5 * * * * *", "0-55/5 * * * * *"))}
+            request.tasks.jobs.append(job(name, name=name, cron=cron, priority=self._rng.randint(0, 1)))
+        response = await self._call("SyncSchedules", request)
+        if response.results:
+            self._record_confirmation(response.index, "task schedules")
 
     async def _cancel_by_name(self) -> None:
         """Repeats a cancel by name after the name has passed to a new job. The repeat must not cancel the new job."""
@@ -104,7 +116,7 @@ def check_deployments(ledger: Ledger, view: StateView, until_ms: int) -> str:
         raise Violation(f"runs of a replaced workflow began for {begun} and ended for {ended}")
     for number, first_ms, skip in (*archive.skips, *view.skips()):
         ran[payloads.get(number, "")] += range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS)
-    for key in ("steady.root", "series", "foreign"):
+    for key in ("steady.root", "series", "foreign", "task"):
         if (ticks := sorted(ran[key])) and ticks != list(range(ticks[0], max(until_ms, ticks[-1] + 1), EVERY_MS)):
             raise Violation(f"{key} has lost, repeated or moved a tick: {ticks}")
     live = Counter(payloads[number] for number, row in jobs.items() if row.state in _LIVE)

@@ -462,6 +462,7 @@ class SimNode:
             "batch": self._jobs.BatchCreateJobs,
             "workflow": self._workflows.CreateWorkflow,
             "Apply": self._apply.Apply,
+            "SyncSchedules": self._apply.SyncSchedules,
             **({method: getattr(self._workflows, method)} if method.endswith("Workflow") else {}),
             "update": self._jobs.UpdateJob,
             "reschedule": self._jobs.RescheduleJob,

@@ -22,7 +22,7 @@ from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, TaskVersion
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.state.queries import audit
 from raftsched.state.queries.task_schedules import Decision, application_of
 from raftsched.store import keys
@@ -49,15 +49,17 @@ class TaskSchedules:
     async def sync(self, request: SyncSchedulesRequest, context: RpcContext) -> SyncSchedulesResponse:
         """Serves a request whose namespace has been validated."""
         is_poll = not request.HasField("tasks")
-        is_supported = self._gate.core.machine.level >= levels.LEVEL_5
+        is_supported = self._gate.core.machine.level >= levels.TASK_SCHEDULES
         await self._gate.wait_readable(job_pb2.ReadOptions() if is_poll and is_supported else _CURRENT, context)
-        levels.require(levels.LEVEL_5, self._gate.core.machine.level, field="")
+        levels.require(levels.TASK_SCHEDULES, self._gate.core.machine.level, field="")
         with self._gate.core.store.read() as view:
+            if not task_versions.serves(view, request.session, request.namespace):
+                raise PermissionDenied("The worker's session is restricted to another namespace.")
             declared = task_versions.of_session(view, request.session).get(request.namespace)
-            is_served = not request.session or task_versions.may_declare(view, request.session, request.namespace)
+            may_declare = not request.session or task_versions.may_declare(view, request.session, request.namespace)
         if is_poll and declared is not None:
             return await self._poll(request.namespace, declared, context)
-        if is_poll or not is_served:
+        if is_poll or not may_declare:
             return SyncSchedulesResponse(wants_tasks=True)
         with within("tasks"):
             return await self._declare_and_apply(request, declared, context)

@@ -79,7 +79,7 @@ class Decision:
         declared = get_declaration(self._view, self._key(schedule.name)) or Declaration()
         state = self._state(declared)
         if schedule.is_finite and not is_starting and state in (None, rows.JOB_COMPLETED):
-            # The schedule has reached its end, and retention may have removed its job.
+            # The schedule has reached its end, and its job may have been deleted.
             return False
         is_same = declared.task_definition == schedule.definition
         if state in (None, rows.JOB_CANCELLED) or (is_same and is_starting):
@@ -93,8 +93,13 @@ class Decision:
 
     @property
     def orphans(self) -> list[str]:
-        """The names of the unwanted schedules in this version's packages that may be another application's."""
-        return [one.name for one in self._unwanted if self._in_packages(one.name) and not self._is_own(one)]
+        """The names of the unwanted schedules that look like this application's, but may be another's."""
+        return [
+            one.name
+            for one in self._unwanted
+            if not self._is_own(one)
+            and (self._in_packages(one.name) or (one.owner == self._owner and one.name in self._related))
+        ]
 
     @cached_property
     def _unwanted(self) -> list[Declaration]:

@@ -47,6 +47,10 @@ def may_declare(reader: Reader, session: int, namespace: str) -> bool:
     value = reader.get(reader.tables.sessions, keys.pack_id(session))
     if value is None or not (row := rows.SessionRow.unpack(value)).open or row.draining:
         return False
+    return serves(reader, session, namespace)
+
+
+def serves(reader: Reader, session: int, namespace: str) -> bool:
     return reader.get(reader.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session)) in (None, namespace.encode())
 
 

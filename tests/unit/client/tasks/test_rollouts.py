@@ -19,7 +19,7 @@ from raftsched.state.commands.declare_tasks import STOPPED_MAX
 from raftsched.state.queries.task_schedules import GRACE_MS
 from raftsched.state.results import SessionOpened
 from tests.soak import seeds
-from tests.unit.api.apply.support import expire, handlers_in
+from tests.unit.api.apply.support import handlers_in
 from tests.unit.api.support import START_MS, Api, running_api
 from tests.waiting import DEADLINE_S
 
@@ -281,7 +281,7 @@ async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> No
 async def test_a_schedule_that_has_reached_its_end_does_not_start_again(fleet: Fleet) -> None:
     await fleet.start({"a": 1}, every=EVERY_S, max_runs=1)
     await fleet.wait()
-    expire(fleet.api)
+    await fleet.client.delete("a")
     await fleet.wait()
     assert ([job async for job in fleet.client.list()], len(fleet.ran)) == ([], 1)
 
@@ -333,7 +333,8 @@ async def test_changes_need_the_callers_rights_and_are_audited(fleet: Fleet) -> 
         for name, queue in (("pay", "default"), ("b", "bank")):
             with pytest.raises(PermissionDenied, match="queue bank"):
                 await fleet.start({name: 1}, every=60, queue=queue)
-        assert await registrar({"b": 1}).run_round(fleet.client, fleet.open_session({}, "bank")) == []
+        with pytest.raises(PermissionDenied, match="another namespace"):
+            await registrar({"b": 1}).run_round(fleet.client, fleet.open_session({}, "bank"))
         assert fleet.core.submitted == writes
         fleet.stop(await fleet.start({"a": 1}))
         await fleet.start({})
@@ -343,10 +344,16 @@ async def test_changes_need_the_callers_rights_and_are_audited(fleet: Fleet) -> 
 
 
 async def test_stopped_versions_are_forgotten(fleet: Fleet) -> None:
+    job = await fleet.client.create("h", every=60)
     for number in range(STOPPED_MAX + 3):
         fleet.stop(await fleet.start({f"task{number}": None}))
     view = fleet.core.machine.view()
     assert view.entries(view.tables.task_versions) == 1 + STOPPED_MAX
+    await fleet.client.cancel(job.id)
+    await fleet.client.delete(job.id)
+    fleet.core.apply(Command(sweep={"limit": 10_000}))
+    view = fleet.core.machine.view()
+    assert view.entries(view.tables.task_versions) == 0
 
 
 @pytest.mark.cluster

@@ -9,11 +9,13 @@ from hypothesis.stateful import invariant, precondition, rule
 from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
+from raftsched.internal.v1.task_versions_pb2 import DeclareTasks
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.grants import is_cluster_admin, token_hash
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import task_versions
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.support.alerts import put_channel, put_rule
@@ -148,6 +150,15 @@ class AnyCommand(AnyOrder):
         self.node.want(Done, command_pb2.RestrictSession(session=session, namespace=namespace))
         after = self.node.machine.handlers_of(session)
         assert (after.names, after.namespace) == (before.names, before.namespace or namespace)
+
+    @precondition(lambda self: self.node.machine.level > 4)
+    @rule(namespace=st.sampled_from(["default", "shop"]), task=st.sampled_from("abc"), session=st.integers(0, 4))
+    def declare_tasks(self, namespace: str, task: str, session: int) -> None:
+        self.node.want(Done, DeclareTasks(namespace=namespace, session=session, version={"tasks": [task]}))
+        view = self.node.machine.view()
+        declared = [task_versions.of_session(view, one).get(namespace) for one in self.node.machine.sessions]
+        counted = [use.digest for use in task_versions.of_namespace(view, namespace).uses for _ in range(use.sessions)]
+        assert sorted(counted) == sorted(filter(None, declared))
 
     @precondition(lambda self: self.node.machine.level > 3)
     @rule(options=POLICIES)

@@ -1,0 +1,64 @@
+"""Task schedules pass from the workers' votes to the cluster, while a worker of 0.4.0 runs beside a new one."""
+
+import pytest
+
+from raftsched.client import JobState, SyncClient
+from tests.cluster.processes import Process
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import RELEASES
+from tests.waiting import until
+
+pytestmark = pytest.mark.cluster
+
+# A worker with quick rounds, the schedule "shared" at the given priority, and one schedule of its own.
+PROGRAM = """
+import sys
+from raftsched.client import CatchUpPolicy, OverlapPolicy, Worker
+from raftsched.client.tasks import schedules
+
+schedules.ROUND_S = 0.2
+app = Worker([sys.argv[1]], application="shop")
+every_tick = {"catch_up": CatchUpPolicy.ALL, "overlap": OverlapPolicy.ALLOW}
+app.task(name="shared", every=1, priority=int(sys.argv[2]), **every_tick)(lambda: None)
+app.task(name=sys.argv[3], every=3600)(lambda: None)
+app.run()
+"""
+
+
+@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.4.0"], ids=str)
+@pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
+def test_schedules_survive_an_upgrade_and_a_rollback(
+    cluster: MixedCluster, old: str, request: pytest.FixtureRequest
+) -> None:
+    def start(python: str, name: str, priority: int) -> Process:
+        command = [python, "-c", PROGRAM, cluster.addresses[1], str(priority), name]
+        worker = Process(name, command, cluster.directory / f"{name}.log", {})
+        worker.start()
+        request.addfinalizer(worker.kill)
+        return worker
+
+    def stored() -> dict[str, int]:
+        return {job.name: job.priority for job in client.list(state=JobState.SCHEDULED, linearizable=True)}
+
+    def ticks() -> list[float]:
+        return sorted(one.scheduled_for.timestamp() for one in client.executions(shared.id))
+
+    cluster.start_all(old)
+    cluster.wait_level(4)
+    with SyncClient([cluster.addresses[1]]) as client:
+        new = start(NEW, "new", 2)
+        until(lambda: stored() == {"shared": 2, "new": 0}, "the new worker has registered with the old node")
+        shared = client.get("shared")
+        assert shared.labels
+        cluster.replace(1, NEW)
+        until(lambda: not any(job.labels for job in client.list()), "the cluster has adopted the jobs")
+        start(old, "old", 1)
+        until(lambda: "old" in stored(), "the old worker has registered")
+        records, ran = [*client.audit()], len(ticks())
+        until(lambda: len(ticks()) >= ran + 3, "both workers have had many rounds")
+        assert (stored(), [*client.audit()]) == ({"shared": 2, "new": 0, "old": 0}, records)
+        assert new.terminate() == 0
+        until(lambda: stored() == {"shared": 1, "old": 0}, "the old worker has rolled the schedules back")
+        assert client.get("shared").id == shared.id
+        times = ticks()
+        assert [round(one - times[0], 3) for one in times] == [*range(len(times))]
