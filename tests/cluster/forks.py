@@ -67,7 +67,10 @@ class _Parent:
     def __init__(self, python: str, cwd: Path, kind: str) -> None:
         self.lock = threading.RLock()
         command = [python, "-m", __name__, kind]
-        self._popen = subprocess.Popen(command, cwd=cwd, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        # In a separate process group, the server survives Ctrl-C. Fixtures still need it to stop their nodes.
+        self._popen = subprocess.Popen(
+            command, cwd=cwd, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0
+        )
         atexit.register(self._popen.communicate)
 
     def call(self, **request: object) -> Any:
