@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
-from raftsched.state.rules.dependencies import one_off_successes
+from raftsched.state.rules.dependencies import batched_successes
 from raftsched.store.due import ranges
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
@@ -67,7 +67,7 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
 
     expect(ranges, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
-    expect(one_off_successes, "spawn_downstreams", lambda _context, met: len(met) > 1)
+    expect(batched_successes, "spawn_downstreams", lambda _context, met: sum(not tick_ms for *_, tick_ms in met) > 1)
     expect(FireAhead, "_pick", lambda ahead, scanned: ahead._dominant.intersection(scanned.lanes))
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
     for seed in range(1, 6):

@@ -6,8 +6,7 @@ that tick, and starts at most one occurrence. The rows are defined in store/jobs
 
 * `new_edges` writes the dependencies of new jobs. `workflows` stores graphs that were created as a whole.
 * `work_queue` propagates outcomes in bounded slices. Start reading there.
-* `instances` counts an outcome and evaluates the rule. `one_off_successes` and `recurring_successes` are its fast
-  paths.
+* `instances` counts an outcome and evaluates the rule. `batched_successes` is its fast path.
 * `kept_instances` bounds the stored instances. `excluded_upstreams` finds upstreams that will not run for a tick.
 * `suppression` keeps a job from starting just before it is cancelled, replaced or pruned.
 * `upstreams` lists upstream outcomes for a worker, and `result_readers` protects upstream results from retention.

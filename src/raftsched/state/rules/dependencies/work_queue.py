@@ -22,11 +22,10 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import (
+    batched_successes,
     instances,
     kept_instances,
     new_edges,
-    one_off_successes,
-    recurring_successes,
     workflows,
 )
 from raftsched.state.rules.jobs import declarations
@@ -47,7 +46,7 @@ from raftsched.v1 import execution_pb2
 
 # The most units of work (downstreams notified, or rows deleted) in one entry. More would delay the commands behind it.
 MAX_UNITS = 1_000
-# BATCH is the most successes in one row of the work queue. The fast paths handle such a row at once, and at less cost
+# BATCH is the most successes in one row of the work queue. The fast path handles such a row at once, and at less cost
 # per downstream: _EDGES_PER_UNIT downstreams count as one unit.
 BATCH = 250
 _EDGES_PER_UNIT = 2
@@ -205,8 +204,8 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         work = batch[0]
         left -= 1
         if len(batch) > 1:
-            notify = recurring_successes.notify if work.instance else one_off_successes.notify
-            rest, edges = (notify if work.kind == WorkKind.NOTIFY else recurring_successes.close)(context, batch)
+            handle = batched_successes.notify if work.kind == WorkKind.NOTIFY else batched_successes.close
+            rest, edges = handle(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_UNIT
         elif work.kind in (WorkKind.NOTIFY, WorkKind.GONE, WorkKind.EXCLUDED, WorkKind.RELEASE):

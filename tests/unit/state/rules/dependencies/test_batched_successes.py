@@ -1,4 +1,4 @@
-"""The fast paths for successes start the same runs as the reference path, at a much lower cost."""
+"""The fast path for successes starts the same runs as the reference path, at a much lower cost."""
 
 import random
 from contextlib import closing
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.rules.dependencies import kept_instances, recurring_successes, work_queue
+from raftsched.state.rules.dependencies import batched_successes, kept_instances, work_queue
 from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Instance, Outcome
 from raftsched.v1 import job_pb2
@@ -81,8 +81,8 @@ def test_blocks_start_the_runs_that_single_successes_do(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, most_kept: int
 ) -> None:
     monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", most_kept)
-    monkeypatch.setattr(recurring_successes, "MAX_FAN_OUT", 3)
-    monkeypatch.setattr(recurring_successes, "MAX_EDGES", 25)
+    monkeypatch.setattr(batched_successes, "MAX_FAN_OUT", 3)
+    monkeypatch.setattr(batched_successes, "MAX_EDGES", 25)
     in_blocks = history(node, seed)
     monkeypatch.setattr(work_queue, "BATCH", 1)
     singly = Node(tmp_path / "singly")
