@@ -36,8 +36,9 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         yield shop
 
 
-@pytest.fixture(params=SCREENS)
+@pytest.fixture(params=["phone", pytest.param("desktop", marks=pytest.mark.soak)])
 def screen(request: pytest.FixtureRequest) -> str:
+    """The phone is the harder screen, since it has less room. A test of the desktop's layout names its screens."""
     return request.param
 
 

@@ -14,10 +14,11 @@ pytestmark = pytest.mark.cluster
 
 # A JavaScript number cannot represent this value exactly.
 LARGE = 2**63 + 1
-# For a test that checks behaviour but not layout. The phone is the harder screen, since it has less room for buttons.
-mainly_on_a_phone = pytest.mark.parametrize("screen", ["phone", pytest.param("desktop", marks=pytest.mark.soak)])
+# These tests check the dialogs and the page of an execution in the desktop's layout and its light theme.
+mainly_on_a_desktop = pytest.mark.parametrize("screen", ["desktop", pytest.param("phone", marks=pytest.mark.soak)])
 
 
+@mainly_on_a_desktop
 def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, shop: Shop, name: str) -> None:
     run = shop.dead_letter(name, f"no mailbox for {name}", order=LARGE)
     visitor.open(shop.url)
@@ -47,7 +48,6 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.sees("this execution only", within=visitor.card("Payload"))
 
 
-@mainly_on_a_phone
 def test_a_dead_letter_is_replayed_from_its_progress(visitor: Visitor, shop: Shop, name: str) -> None:
     run = shop.run_of(shop.job(name, handler="stock.import", max_attempts=1), "DEAD_LETTER")
     visitor.open(shop.url, f"runs/{run}")
@@ -76,7 +76,6 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
     assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
 
 
-@mainly_on_a_phone
 def test_a_completed_job_is_paused_and_cancelled_for_its_queued_run(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, queue=name, interval={"every": "1s"}, overlap="QUEUE", max_runs=2)
     until(lambda: shop.get(f"jobs/{job}")["status"] == "COMPLETED", "the job has had its two ticks")
@@ -171,6 +170,7 @@ def test_an_edit_is_previewed_and_rejected_after_concurrent_change(visitor: Visi
     assert shop.get(f"jobs/{once}")["next_run_at"] == f"{day}T03:00:00Z"
 
 
+@mainly_on_a_desktop
 def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
     for number in range(3):
         job = shop.job(f"{name}-{number}", queue=name, cron_expr=f"0 {quiet_hour()} * * *")
@@ -194,7 +194,6 @@ def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor
     assert shop.get("jobs/refresh-prices")["status"] == "SCHEDULED"
 
 
-@mainly_on_a_phone
 def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Shop, name: str) -> None:
     full = [shop.dead_letter(f"{name}-{number}", f"{name}: mailbox {number} is full") for number in (11, 12)]
     other = shop.dead_letter(name, f"{name}: unknown domain")
@@ -214,7 +213,6 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
     visitor.sees("No failure matches")
 
 
-@mainly_on_a_phone
 def test_replay_all_applies_only_to_the_search_results(visitor: Visitor, shop: Shop, name: str) -> None:
     found = [shop.dead_letter(f"{name}-{cause}", f"{name}: mailbox {cause}") for cause in ("full", "locked")]
     other = shop.dead_letter(name, f"{name}: unknown domain")
@@ -267,6 +265,7 @@ def test_the_step_finder_cycles_through_matching_steps(visitor: Visitor, shop: S
     visitor.check_accessibility()
 
 
+@pytest.mark.parametrize("screen", ["desktop", "phone"])
 def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str, screen: str) -> None:
     shop.workflow(name, {"fetch": [], "store": ["fetch"]})
     visitor.open(shop.url, f"workflows/{name}")
@@ -295,7 +294,6 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     visitor.sees("Cancelled", within=visitor.heading)
 
 
-@mainly_on_a_phone
 def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: Visitor, shop: Shop, name: str) -> None:
     job = {"handler": "warehouse.step", "interval": {"every": "1s"}, "max_runs": 1}
     shop.call("POST", "workflows:ensure", name=name, nodes=[{"name": "fetch", "job": job}])
@@ -313,7 +311,6 @@ def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: 
     visitor.sees("Cancelled", within=visitor.heading)
 
 
-@mainly_on_a_phone
 def test_pause_and_cancel_are_offered_after_a_step_is_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
     later = {"handler": "warehouse.step", "delay": "3600s"}
     nodes = [{"name": "fetch", "job": later}, {"name": "load", "job": {"handler": "x"}, "depends_on": ["fetch"]}]
@@ -366,7 +363,6 @@ def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, na
     expect(visitor.row(name)).to_have_count(0)
 
 
-@mainly_on_a_phone
 def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
     parent = shop.job(name, "orders.fulfil")
@@ -389,7 +385,6 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
     shop.call("POST", "dead-letter:discard", execution_ids=[failed["execution_id"]])
 
 
-@mainly_on_a_phone
 def test_a_job_with_a_key_shows_its_sends(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
     send = {"handler": "unserved", "key": name}

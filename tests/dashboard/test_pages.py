@@ -31,6 +31,7 @@ VIEWS = {
 }
 
 
+@pytest.mark.parametrize("screen", ["desktop", "phone"])
 def test_every_page(visitor: Visitor, shop: Shop) -> None:
     for view, texts in VIEWS.items():
         visitor.open(shop.url, view)

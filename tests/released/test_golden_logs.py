@@ -1,7 +1,8 @@
 """The current code computes the same digests as every earlier release, from the entries that the release applied."""
 
+import functools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 
 import pytest
@@ -16,19 +17,22 @@ from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets"}
 
 
-def default_logs(release: Released) -> Iterator[Log]:
-    """Yields every log of the previous release, whose level shares the most code with the open level.
+@functools.cache
+def default_logs(release: Released) -> list[Log]:
+    """Returns the logs of simulations and of fuzzing, the first log of each scenario, and those with a further table.
 
-    Of an older release, yields the logs of simulations and of fuzzing. Of each other test function, yields the first
-    log, and those that use a further table.
+    In the previous release, whose level shares the most code with the open level, a scenario is a test case at one
+    level, apart from the numbers in its name: seeds, sizes and examples. In an older release, it is a test function.
     """
-    seen = set()
+    logs, seen = [], set()
     for log in release.golden_logs():
         function = re.split(r"[\[ ]", log.name)[0]
-        used = {(function, name) for name in log.tables}
-        if release == PREVIOUS or used - seen or re.search("^tests/sim/|no_command_stops", function):
-            yield log
+        case = (re.sub(r"\d+", "", log.name), log.level) if release == PREVIOUS else ()
+        used = {(function, case, name) for name in log.tables}
+        if used - seen or re.search("^tests/sim/|no_command_stops", function):
+            logs.append(log)
         seen |= used
+    return logs
 
 
 def require_same_digests(logs: Iterable[Log]) -> None:
@@ -42,8 +46,8 @@ def test_golden_logs_give_their_digests(release: Released) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", RELEASES[:-1], ids=str)
-def test_every_log_of_an_older_release_gives_its_digests(release: Released) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_every_log_gives_its_digests(release: Released) -> None:
     require_same_digests(release.golden_logs())
 
 
