@@ -220,7 +220,7 @@ def _needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> tuple[int,
     """Returns how many successes meet a job's dependency rule, and how many upstreams it has.
 
     `head` is the fixed-size start of the job's Wait row (its rule and upstreams), and `wait_bytes` is that row's
-    length. `by_tick` is true if the caller handles recurring jobs, and false if one-offs. Both numbers are 0 if the fast
+    length. `by_tick` is true for a batch of recurring jobs, and false for one-offs. Both numbers are 0 if the fast
     path cannot handle the job: it is of the other kind, mixes recurring and one-off upstreams, has a recurring upstream
     that will not run again, or is an error step, which no success starts.
     """
