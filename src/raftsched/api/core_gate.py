@@ -176,7 +176,11 @@ class CoreGate:
         """Returns for each command the error that refuses it now (cluster level too low, or disks nearly full), or
         None.
         """
-        level, disk_refusals = self._core.machine.level, await self._disk_refusals(commands, context)
+        machine = self._core.machine
+        if not machine.applied_index and any(level_refusal(command, machine.level) for command in commands):
+            # A node with an empty disk learns the cluster's level from the log.
+            await self.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
+        level, disk_refusals = machine.level, await self._disk_refusals(commands, context)
         return [level_refusal(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)]
 
     async def _disk_refusals(

@@ -1,12 +1,17 @@
-"""Finishes a rolling upgrade by raising the cluster's level, and reports which nodes prevent that.
+"""Sets a new cluster's level, raises it at the end of a rolling upgrade, and reports which nodes prevent that.
 
 The *level* is the replicated version of the cluster's behaviour and stored formats. The leader raises it with a
 SetLevel command once every member, including learners, is in contact, can run the next level, and does not pin the
 level (the setting `upgrade_hold`). A node announces its release whenever it connects. The release of a disconnected
 member counts as unknown, because it may come back with another one.
+
+A new cluster's first election is unanimous (raft/bootstrap.py), so its first leader has just heard from every member.
+That leader sets their highest common level in the log's first entry. No crash can therefore let another command
+precede it, and a node that replays the log from an empty store reaches the level in the same way.
 """
 
 import logging
+from collections.abc import Iterable
 
 from raftsched.dispatch.cluster_view import LevelView
 from raftsched.internal.v1 import command_pb2
@@ -39,13 +44,18 @@ class Upgrade:
         self._proposed = (0, 0)
         # The members that are not known to support the next level, each with the monotonic time since which that is so.
         self._behind_since_s: dict[int, float] = {}
+        # Until the log has an entry: each peer's latest release, since a peer may disconnect right after its vote.
+        self._announced: dict[int, Release] = {}
         transport.set_release(own.at_level(self._level))
+        replica.set_first_commands(self._first_commands)
 
     def poll(self, now_s: float) -> float | None:
         """Appends SetLevel if this node leads and all members are ready.
 
         Returns 0.0 if it did, so that the core thread's loop runs again without sleeping, and otherwise None.
         """
+        if self._replica.last_log_index == 0:
+            self._announced |= self._transport.peer_releases
         if self._machine.level != self._level:
             self._on_level_changed()
         if self._level >= self._own.highest:
@@ -56,7 +66,7 @@ class Upgrade:
             for member, release in releases.items()
             if release is None or release.highest < next_level
         }
-        if self._behind_since_s or any(release.pins_level for release in releases.values() if release):
+        if (common := self._common_level(releases.values())) < next_level:
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
@@ -64,8 +74,8 @@ class Upgrade:
         # Level 2 did not record which workflows are paused. At level 3 a migration guesses that from their steps'
         # states, but at level 4 it also checks the audit trail (state/commands/pause_migration.py). The migration runs
         # at the end of an entry, so a cluster that can reach both levels does so in one entry.
-        if next_level == levels.LEVEL_3 and all(one and one.highest >= levels.LEVEL_4 for one in releases.values()):
-            new_levels.append(levels.LEVEL_4)
+        if next_level == levels.PAUSES_OF_IDLE_JOBS and common >= levels.AUDITED_PAUSE_MIGRATION:
+            new_levels.append(levels.AUDITED_PAUSE_MIGRATION)
         if not self._replica.append_level([_set_level(level) for level in new_levels]):
             return None
         self._proposed = (self._replica.term, next_level)
@@ -90,6 +100,14 @@ class Upgrade:
                         f"start it with {levels.RELEASE_OF_LEVEL[self._level + 1]} or later, or remove it"
                     )
         return LevelView(self._level, self._own.highest, releases, tuple(obstacles), tuple(alarms))
+
+    def _first_commands(self) -> list[bytes]:
+        common = self._common_level(one or self._announced.get(member) for member, one in self._releases().items())
+        return [_set_level(level + 1) for level in range(self._level, common)]
+
+    def _common_level(self, releases: Iterable[Release | None]) -> int:
+        """Returns the highest level that all releases allow. An unknown or pinned one allows only the current level."""
+        return min(self._level if one is None or one.pins_level else one.highest for one in releases)
 
     def _on_level_changed(self) -> None:
         self._level = self._machine.level

@@ -5,6 +5,7 @@ every node.
 """
 
 import logging
+from collections.abc import Callable
 
 from pysyncobj.journal import Journal
 
@@ -40,6 +41,8 @@ class LogJournal(Journal):  # type: ignore[misc]
         # On a leader: the replicated clock at the end of the log, and the index of the first entry of its term.
         self.stamped_ms = 0
         self._opening_index = 0
+        # Returns the serialized commands for the first entry of a new cluster.
+        self.first_commands: Callable[[], list[bytes]] = list
 
     @property
     def has_committed_in_term(self) -> bool:
@@ -58,7 +61,11 @@ class LogJournal(Journal):  # type: ignore[misc]
         self.stamped_ms = content_of(log.entry(log.last_index).command).now_ms if len(log) else self._machine.now_ms
         if self._roster.history.index == 0:
             # The log has no membership yet, so the first leader's `peers` setting becomes the cluster's membership.
-            return self.stamp(MEMBERSHIP, command_pb2.Entry(membership=self._roster.membership.pack()))
+            entry = command_pb2.Entry(membership=self._roster.membership.pack())
+            # The log of a restored cluster also lacks a membership, but continues from the backup's index.
+            if log.last_index == 0:
+                entry.commands.extend(self.first_commands())
+            return self.stamp(MEMBERSHIP, entry)
         return self.stamp(NO_OP, command_pb2.Entry())
 
     def heads(self, first: int, count: int) -> list[JournalEntry]:

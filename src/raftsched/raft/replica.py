@@ -138,6 +138,10 @@ class Replica:
             )
         self._queue.put(command, max(1, ops), self._clock.monotonic())
 
+    def set_first_commands(self, commands: Callable[[], list[bytes]]) -> None:
+        """If this node becomes the first leader of a new cluster, the log's first entry will have `commands()`."""
+        self._journal.first_commands = commands
+
     def append_level(self, commands: list[bytes]) -> bool:
         """Appends one entry of serialized SetLevel commands, which switch the cluster to a newer release's behaviour.
 

@@ -20,7 +20,6 @@ from raftsched.api.server import Api
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.config import NodeConfig
@@ -176,7 +175,7 @@ class LocalNode:
             self.handlers.add(service.add_to)
         workers = WorkerService(self.core, self._hub, self._settings)
         self.handlers.add(partial(worker_pb2_grpc.add_WorkerServiceServicer_to_server, workers))
-        while self.core.health != cluster_pb2.NODE_HEALTH_SERVING or self.core.level < levels.HIGHEST:
+        while self.core.health != cluster_pb2.NODE_HEALTH_SERVING:
             self.core.quiesce()
 
     @property

@@ -1,7 +1,7 @@
 """Checks that the cluster's level is high enough for a call, and waits briefly if it is not.
 
-The level is the replicated feature version of the cluster. A new cluster starts at level 1, and raises its level a
-moment after it begins to serve. The wait lets an application start at the same time as its cluster.
+The level is the replicated feature version of the cluster. It rises a moment after the last node has been upgraded, or
+after a restored cluster begins to serve. The wait lets an application start at that same time.
 """
 
 import asyncio
