@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, JobSpec, Node, RaftschedError, Role, TlsFiles
+from raftsched.client import Client, JobSpec, Node, Role, TlsFiles
 from tests.cluster.harness import Cluster, Machine
 from tests.conformance.rules import rule
 from tests.conformance.running import output, running
@@ -46,16 +46,7 @@ async def admin(secured: SecuredCluster) -> AsyncIterator[Client]:
 
 
 async def new_token(admin: Client, role: Role, name: str = "") -> str:
-    async def created() -> str | None:
-        try:
-            return (await admin.create_token(name or f"token-{next(_numbers)}", role, queues=["*"])).token
-        except RaftschedError as error:
-            # A new cluster takes a moment to reach the level that supports tokens.
-            if error.reason != "NODE_TOO_OLD":
-                raise
-            return None
-
-    return await eventually(created, "a token")
+    return (await admin.create_token(name or f"token-{next(_numbers)}", role, queues=["*"])).token
 
 
 @rule("C13")

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.dispatch import worker_messages
-from raftsched.model import levels
 from raftsched.v1 import worker_pb2
 from tests.conformance.running import Program
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
@@ -29,10 +28,10 @@ class WorkerCluster(ScriptedCluster):
             assert not {"hello", "exchange"} & set(kinds)
         for ack in self.all_messages("ack"):
             worker_messages.ack_commands(ack)
-            worker_messages.note_commands(ack.notes, "ack.notes", levels.HIGHEST)
+            worker_messages.note_commands(ack.notes, "ack.notes")
         for fail in self.all_messages("fail"):
-            worker_messages.fail_commands(fail, levels.HIGHEST)
-            worker_messages.note_commands(fail.notes, "fail.notes", levels.HIGHEST)
+            worker_messages.fail_commands(fail)
+            worker_messages.note_commands(fail.notes, "fail.notes")
         for started in self.all_messages("started"):
             worker_messages.started_command(started)
         for release in self.all_messages("release"):

@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import table
+from raftsched.state.earlier.commands import UP_TO_LEVEL, commands_at
 from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import Log, difference
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
@@ -62,7 +63,7 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
             with suppress(DecodeError):
                 serialized = command_pb2.Entry.FromString(entry).commands
                 commands |= {command_pb2.Command.FromString(command).WhichOneof("op") for command in serialized}
-    known = set(table._APPLY).union(*(table._APPLY_FROM_LEVEL[level] for level in range(2, release.level + 1)))
+    known = set(commands_at(release.level).functions)
     assert known - commands == ({"set_level"} if release == FIRST else set())
     assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
     assert seeds >= 5
@@ -70,9 +71,9 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch: pytest.MonkeyPatch) -> None:
-    pause = table._APPLY["pause_job"]
+    pause = table.APPLY["pause_job"]
     monkeypatch.setitem(
-        table._APPLY_FROM_LEVEL.get(release.level, table._APPLY),
+        UP_TO_LEVEL[release.level],
         "pause_job",
         lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
     )

@@ -10,7 +10,10 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import SyncClient
+from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
+from raftsched.raft.entries import content_of
+from raftsched.raft.log import RaftLog
 from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.formats import format_of_level
@@ -62,6 +65,24 @@ def test_nodes_are_upgraded_one_by_one_under_load(
             load.wait_progress()
     cluster.wait_level(HIGHEST)
     load.finish()
+
+
+@pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
+@pytest.mark.parametrize("release", [PREVIOUS], ids=str)
+def test_a_new_cluster_starts_at_the_level_of_its_old_member(
+    cluster: MixedCluster, release: Released, old: str
+) -> None:
+    # The option keeps the old node from becoming the first leader.
+    cluster.install(1, old, "--no-new-cluster")
+    cluster.start()
+    assert cluster.levels() == {release.level}
+    cluster.wait_equal_digests()
+    cluster.nodes[2].kill()
+    with closing(RaftLog(cluster.data_dir(2) / "log")) as log:
+        commands = map(Command.FromString, content_of(log.entry(1).command).commands)
+    assert [command.set_level.level for command in commands] == [*range(2, release.level + 1)]
+    cluster.nodes[2].start()
+    cluster.wait_serving()
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from raftsched.model import levels
 from raftsched.node.upgrade import Upgrade
 from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.commands import UP_TO_LEVEL
 from raftsched.state.results import Result
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, SECOND, THIRD, Released
 from tests.sim.faults import upgrades
@@ -53,23 +53,22 @@ def test_a_size_without_a_released_name_is_an_error(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    open_session = table._APPLY["open_session"]
+    open_session = table.APPLY["open_session"]
 
     def with_a_new_row(context: ApplyContext, command: object) -> Result:
         context.writer.put(context.tables.meta, b"new", b"row")
         return open_session(context, command)
 
+    monkeypatch.setitem(table.APPLY, "open_session", with_a_new_row)
     with monkeypatch.context() as gated:
-        gated.setitem(table._APPLY_FROM_LEVEL[levels.HIGHEST], "open_session", with_a_new_row)
+        gated.setitem(UP_TO_LEVEL[PREVIOUS.level], "open_session", open_session)
         simulate(1, settings=CALM)
-    monkeypatch.setitem(table._APPLY, "open_session", with_a_new_row)
     with pytest.raises(Violation, match="a change is not behind its level"):
         simulate(1, settings=CALM)
 
 
 def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(table._APPLY_FROM_LEVEL[levels.HIGHEST], "assign_shards", table._APPLY["assign_shards"])
-    monkeypatch.delitem(table._APPLY, "assign_shards")
+    monkeypatch.setitem(UP_TO_LEVEL[PREVIOUS.level], "assign_shards", None)
     with pytest.raises(Violation, match="a command that is not behind its level"):
         simulate(1, settings=CALM)
 

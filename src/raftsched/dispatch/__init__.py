@@ -12,4 +12,5 @@ executions that it asks for.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,
   `bulk_loop`.
 * This node's commands that await their result: `pending`.
+* What differs at earlier cluster levels: `earlier/`.
 """

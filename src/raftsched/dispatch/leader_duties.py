@@ -17,7 +17,6 @@ from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
 from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.results import Rejected, Result
@@ -109,7 +108,7 @@ class LeaderDuties:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
-        take. Sessions and run timeouts expire `grace_ms` late, from level 5 on.
+        take. Sessions and run timeouts expire `grace_ms` late.
         """
         now_s = self._clock.monotonic()
         if not self._started:
@@ -123,7 +122,7 @@ class LeaderDuties:
             self._assign_shards(live_nodes)
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
-            self._expire(now_s, grace_ms if self._machine.level >= levels.OVERLOAD_GRACE else 0),
+            self._expire(now_s, grace_ms),
             self._reclaim.poll(now_s),
             self._sweep.poll(now_s),
         ]

@@ -16,7 +16,6 @@ from operator import attrgetter
 from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
-from raftsched.model import levels
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Leased, LeasedMany, Result
@@ -49,7 +48,7 @@ _REMEMBERED_TOKENS = 10_000
 
 
 @dataclass(slots=True, eq=False)
-class _Stream:
+class Stream:
     session: int
     queues: tuple[str, ...]
     uses_exchanges: bool
@@ -60,7 +59,7 @@ class _Stream:
     unnamed: frozenset[str]
     is_naming: bool = False
     # None while its handlers are being registered, and after it has closed.
-    group: "_Group | None" = None
+    group: "Group | None" = None
     # Running totals from the start of the stream: the executions that the worker accepts, and those that it has got.
     credit_total: int = 0
     granted: int = 0
@@ -85,14 +84,14 @@ class _Stream:
 
 
 @dataclass(slots=True, eq=False)
-class _Group:
+class Group:
     """This node's streams with the same queues and handlers. `streams` counts them."""
 
     queues: tuple[str, ...]
     handlers: HandlerSet
     streams: int = 0
     # The streams that can take a lease, each with the time since which it could, longest first.
-    available: dict[_Stream, float] = field(default_factory=dict)
+    available: dict[Stream, float] = field(default_factory=dict)
     # The position in `queues` at which the next lease begins. A backlog in a fixed first queue would starve the others.
     first_queue: int = 0
     # The number of jobs for this group that are being created, and are due at once; see `expect`.
@@ -102,6 +101,11 @@ class _Group:
     # When the group last got executions, and when it last got none.
     served_s: float = -math.inf
     emptied_s: float = -math.inf
+
+    def next_queues(self) -> tuple[str, ...]:
+        """Returns the queues in the order for the next lease, and rotates that order."""
+        first, self.first_queue = self.first_queue, (self.first_queue + 1) % len(self.queues)
+        return self.queues[first:] + self.queues[:first]
 
 
 @dataclass(slots=True)
@@ -120,17 +124,19 @@ class LeasePlanner:
     Call `plan` only when all commands of the previous plan have their results.
     """
 
+    _streams_at_once = STREAMS_AT_ONCE
+
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
-        self._streams: dict[int, _Stream] = {}
+        self._streams: dict[int, Stream] = {}
         # The groups of each queue, by their queues and handlers. No group is empty.
-        self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet], _Group]] = {}
+        self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet], Group]] = {}
         # The groups that may have both a ready execution and an available stream, as an ordered set.
-        self._awake: dict[_Group, None] = {}
+        self._awake: dict[Group, None] = {}
         # The groups that the latest plan with leases has asked for.
-        self._asked: list[_Group] = []
+        self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
         self._to_fire = 0
         self._is_stopped = False
@@ -140,8 +146,8 @@ class LeasePlanner:
         self.exclusive_s = -math.inf
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
-        # When the streams were last reviewed, and the level at that time.
-        self._reviewed = clock.monotonic(), machine.level
+        # When the streams were last reviewed.
+        self._reviewed_s = clock.monotonic()
         # The time since which every plan has had to leave out streams for which executions were ready.
         self._full_since_s = math.inf
         # How many executions the latest plan was likely to get, and how many it has got.
@@ -178,7 +184,7 @@ class LeasePlanner:
         uses_exchanges: bool = True,
     ) -> None:
         """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
-        stream = _Stream(session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers)
+        stream = Stream(session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers)
         self._streams[stream_id] = stream
         self._place(stream)
 
@@ -207,6 +213,10 @@ class LeasePlanner:
         if stream := self._streams.get(stream_id):
             stream.size_limit, stream.bytes_limit = min(executions, LEASE_LIMIT), size_bytes
             self._update_availability(stream)
+
+    def review_now(self) -> None:
+        """Makes the next plan check each stream's group."""
+        self._reviewed_s = -math.inf
 
     def stop(self) -> None:
         """Ends all leasing, when the node begins to drain."""
@@ -248,7 +258,7 @@ class LeasePlanner:
         self.awaited_since_s = self.paced_since_s = now_s = self._clock.monotonic()
         self._review(now_s)
         proposals: list[Proposal] = []
-        asked: list[_Group] = []
+        asked: list[Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
         claimed: dict[str, int] = {}
         room, retries = _Room(LEASE_LIMIT, unpaced_limit), 0
@@ -288,12 +298,12 @@ class LeasePlanner:
             self._to_fire = 0
         return proposals
 
-    def _note_waits(self, group: _Group, streams: Sequence[_Stream]) -> None:
+    def _note_waits(self, group: Group, streams: Sequence[Stream]) -> None:
         self.awaited_since_s = min(self.awaited_since_s, max(group.available[streams[0]], self._full_since_s))
         if paced := next((stream for stream in streams if stream.uses_exchanges), None):
             self.paced_since_s = min(self.paced_since_s, max(group.available[paced], self._full_since_s))
 
-    def _awake_groups(self) -> list[_Group]:
+    def _awake_groups(self) -> list[Group]:
         for queue in self._machine.take_filled_queues():
             self._awake.update(dict.fromkeys(self._groups.get(queue, {}).values()))
         ready = self._machine.ready_by_queue
@@ -301,16 +311,16 @@ class LeasePlanner:
         self._awake = dict.fromkeys(awake)
         return sorted(awake, key=attrgetter("served_s"))
 
-    def _with_free_slots(self, groups: Sequence[_Group]) -> dict[str, list[_Group]]:
+    def _with_free_slots(self, groups: Sequence[Group]) -> dict[str, list[Group]]:
         """Returns, by queue, the groups that could start one of its executions at once."""
-        found: dict[str, list[_Group]] = {}
+        found: dict[str, list[Group]] = {}
         for group in groups:
             for queue in group.queues:
                 if self._machine.leasable(queue, group.handlers) and any(one.free_slots for one in group.available):
                     found.setdefault(queue, []).append(group)
         return found
 
-    def _leasable(self, group: _Group, queue: str, claimed: int, now_s: float) -> int:
+    def _leasable(self, group: Group, queue: str, claimed: int, now_s: float) -> int:
         """Returns how many executions of a queue the group should ask for now."""
         machine = self._machine
         if (unclaimed := machine.ready_by_queue.get(queue, 0) - claimed) <= 0:
@@ -320,7 +330,7 @@ class LeasePlanner:
         # Executions that wait for a rate limit count as leasable only after a lease has found that it has refilled.
         return int(self._is_due(group, machine.refill_ms(queue, group.handlers), now_s))
 
-    def _is_due(self, group: _Group, refill_ms: int | None, now_s: float) -> bool:
+    def _is_due(self, group: Group, refill_ms: int | None, now_s: float) -> bool:
         """Whether to ask for executions that are leasable from this time on (0: now, None: unknown). Lowers `due_s`."""
         if refill_ms is None:
             return False
@@ -331,18 +341,14 @@ class LeasePlanner:
             self.due_s = min(self.due_s, due_s)
         return due_s <= now_s
 
-    def _choose(
-        self, group: _Group, wanted: int, room: _Room, now_s: float, *, may_prefetch: bool
-    ) -> dict[_Stream, int]:
+    def _choose(self, group: Group, wanted: int, room: _Room, now_s: float, *, may_prefetch: bool) -> dict[Stream, int]:
         """Returns the limits of the streams that have waited longest, until their free slots suffice for `wanted`."""
-        chosen: dict[_Stream, int] = {}
+        chosen: dict[Stream, int] = {}
         free_slots = total = 0
-        is_shared = self._machine.level >= levels.LEASE_MANY
-        most = STREAMS_AT_ONCE if is_shared else COMMANDS_AT_ONCE
         for stream in self._admitted(group, now_s):
             if not (limit := stream.limit if may_prefetch else stream.free_slots):
                 continue
-            if len(chosen) == most or (chosen and min(total + limit, wanted) > room.total):
+            if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > room.total):
                 room.is_full |= total < wanted
                 break
             if not stream.uses_exchanges:
@@ -352,12 +358,16 @@ class LeasePlanner:
                 room.unpaced -= min(limit, wanted)
             chosen[stream] = limit
             total += limit
-            free_slots += stream.free_slots if is_shared else limit
+            free_slots += self._covered_by(stream, limit)
             if free_slots >= wanted:
                 break
         return chosen
 
-    def _admitted(self, group: _Group, now_s: float) -> Iterator[_Stream]:
+    def _covered_by(self, stream: Stream, _limit: int) -> int:
+        """Returns how many of the wanted executions a chosen stream accounts for."""
+        return stream.free_slots
+
+    def _admitted(self, group: Group, now_s: float) -> Iterator[Stream]:
         """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""
         if not self._machine.has_suspects():
             yield from group.available
@@ -367,24 +377,14 @@ class LeasePlanner:
             if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
                 yield stream
 
-    def _commands(self, group: _Group, shares: Mapping[_Stream, int], likely: int) -> Iterator[Proposal]:
-        """Yields one LeaseMany, or below level 5 a Lease for each stream."""
-        queues = group.queues[group.first_queue :] + group.queues[: group.first_queue]
-        group.first_queue = (group.first_queue + 1) % len(queues)
-        if self._machine.level < levels.LEASE_MANY:
-            for one, limit in shares.items():
-                lease = command_pb2.Lease(
-                    session=one.session, queues=queues, limit=limit, payload_bytes_limit=one.bytes_limit
-                )
-                yield Proposal(command_pb2.Command(lease=lease), limit, partial(self._deliver, group, [one], limit))
-            return
-        many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
+    def _commands(self, group: Group, shares: Mapping[Stream, int], likely: int) -> Iterator[Proposal]:
+        many = command_pb2.LeaseMany(queues=group.next_queues(), payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
         for one, limit in shares.items():
             prefetch = limit - one.free_slots
             many.shares.add(session=one.session, limit=limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
         yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
 
-    def _deliver(self, group: _Group, streams: Sequence[_Stream], likely: int, result: Result) -> None:
+    def _deliver(self, group: Group, streams: Sequence[Stream], likely: int, result: Result) -> None:
         if leases := leases_in(result):
             group.served_s = self._clock.monotonic()
         else:
@@ -426,7 +426,7 @@ class LeasePlanner:
             ops = sum(len(one.executions) for one in undelivered)
             self._submit(command_pb2.Command(release=command_pb2.Release(blocks=blocks)), ops, _ignore)
 
-    def _update_availability(self, stream: _Stream) -> None:
+    def _update_availability(self, stream: Stream) -> None:
         """Call it after each change to the stream's credit, limits or group."""
         if (group := stream.group) is None:
             return
@@ -437,32 +437,34 @@ class LeasePlanner:
             group.available.pop(stream, None)
 
     def _review(self, now_s: float) -> None:
-        reviewed_s, level = self._reviewed
-        if now_s - reviewed_s >= REVIEW_EVERY_S or level != self._machine.level:
-            self._reviewed = now_s, self._machine.level
+        if now_s - self._reviewed_s >= REVIEW_EVERY_S:
+            self._reviewed_s = now_s
             for stream in self._streams.values():
                 self._place(stream)
 
-    def _place(self, stream: _Stream) -> None:
+    def _place(self, stream: Stream) -> None:
         """Puts an open stream into its group. If the state lacks its handlers, registers those first."""
         handlers = self._machine.handlers_of(stream.session)
-        if stream.unnamed and self._machine.level >= levels.HANDLER_ROUTING:
+        if stream.unnamed:
             if handlers.all_but or not handlers.has_all(stream.unnamed):
                 self._leave_group(stream)
                 self._name_handlers(stream)
                 return
             stream.unnamed = frozenset()
+        self._join_group(stream, handlers)
+
+    def _join_group(self, stream: Stream, handlers: HandlerSet) -> None:
         if stream.group is not None and stream.group.handlers == handlers:
             return
         self._leave_group(stream)
-        group = _Group(stream.queues, handlers)
+        group = Group(stream.queues, handlers)
         for queue in stream.queues:
             group = self._groups.setdefault(queue, {}).setdefault((stream.queues, handlers), group)
         group.streams += 1
         stream.group = group
         self._update_availability(stream)
 
-    def _leave_group(self, stream: _Stream) -> None:
+    def _leave_group(self, stream: Stream) -> None:
         if (group := stream.group) is None:
             return
         stream.group = None
@@ -473,7 +475,7 @@ class LeasePlanner:
             if not self._groups[queue]:
                 del self._groups[queue]
 
-    def _name_handlers(self, stream: _Stream) -> None:
+    def _name_handlers(self, stream: Stream) -> None:
         def on_result(_result: Result) -> None:
             if stream.on_leased is not None:
                 self._place(stream)

@@ -19,13 +19,12 @@ from raftsched.dispatch.load import FEW_STREAMS, Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands.create_many import is_single
 from raftsched.state.results import Rejected, Result
 from raftsched.store.id_columns import unpack_ids
 
 # A round waits at most this long for the previous one, which may have been lost in a change of leader. Together with a
-# worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/deadlines.py).
+# worker's own batching, this must stay below REPORT_GRACE_MS (state/commands/run_timeouts.py).
 LONGEST_WAIT_S = 0.25
 # The worker protocol promises a response within 5 s.
 TIMEOUT_S = 5.0 - LONGEST_WAIT_S
@@ -106,10 +105,7 @@ class Rounds:
         if operation not in MERGED_AT_ONCE:
             return False
         if operation == "create_many":
-            self.planner.expect(command.create_many)
-            self.load.note_creates(proposal.ops, self._clock.monotonic())
-            if self._machine.level < levels.CREATE_MANY:
-                return False
+            self._expect(proposal)
             self._creates_deadline_s = max(self._creates_deadline_s, self._clock.monotonic() + timeout_s)
         if command.session and self._machine.has_leases_of(command):
             # The restriction to one session would change nothing, and would keep the command from being merged.
@@ -123,6 +119,10 @@ class Rounds:
             self._waiting_since_s = min(self._waiting_since_s, arrived_s)
         self._waiting.setdefault(operation, []).append(proposal)
         return True
+
+    def _expect(self, creates: Proposal) -> None:
+        self.planner.expect(creates.command.create_many)
+        self.load.note_creates(creates.ops, self._clock.monotonic())
 
     def _deferral_s(self, operation: str, command: command_pb2.Command) -> float:
         """Returns how long a command may wait for others to share its round."""

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
@@ -188,14 +187,13 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
     return fitting
 
 
-def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.Command, int]]:
+def fail_commands(fail: worker_pb2.Fail) -> list[tuple[command_pb2.Command, int]]:
     """Returns the commands for a Fail message. Raises ProtocolViolation."""
     count = _check_items(len(fail.failures), "fail.failures")
-    if level >= levels.FAILURE_BLOCKS:
-        parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
-        commands = [(command, len(part)) for part in parts if (command := _in_blocks(part)) is not None]
-        if commands and len(commands) == len(parts):
-            return commands
+    parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
+    commands = [(command, len(part)) for part in parts if (command := _in_blocks(part)) is not None]
+    if commands and len(commands) == len(parts):
+        return commands
     return in_parts(*fail_command(fail))
 
 
@@ -306,12 +304,9 @@ def _error_classes(failure: worker_pb2.Failure) -> list[str]:
     return [name[:ERROR_CLASS_MAX_LENGTH] for name in names if name]
 
 
-def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> list[tuple[command_pb2.Command, int]]:
-    """Returns the commands that store handlers' output and progress, with texts truncated. Raises ProtocolViolation.
-
-    Below level 3, which introduced that storage, the notes are dropped and the list is empty.
-    """
-    if not notes or level < levels.NOTES:
+def note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[command_pb2.Command, int]]:
+    """Returns the commands that store handlers' output and progress, truncated. Raises ProtocolViolation."""
+    if not notes:
         return []
     _check_items(len(notes), field)
     for number, note in enumerate(notes):
@@ -326,17 +321,18 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> l
     return [(command_pb2.Command(keep_notes=command_pb2.KeepNotes(notes=part)), len(part)) for part in parts]
 
 
-def started_command(started: worker_pb2.Started, level: int = levels.HIGHEST) -> tuple[command_pb2.Command, int]:
+def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:
     """Returns the command that records executions as RUNNING. Raises ProtocolViolation."""
     if not _are_times((started.started_ms,)):
         raise ProtocolViolation(_NO_TIME, field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
     command = command_pb2.Command()
-    # Commands can be merged only if their own times are equal. From level 5 on, each lease block has the time instead.
-    of_block_ms = started.started_ms if level >= levels.START_TIME_PER_LEASE else 0
-    command.started.started_ms = started.started_ms - of_block_ms
+    # Commands can be merged only if their own times are equal. Each lease block therefore has the time instead.
+    command.started.SetInParent()
     for lease in started.leases:
-        command.started.blocks.add(token=lease.token, executions=pack_ids(lease.execution_ids), started_ms=of_block_ms)
+        command.started.blocks.add(
+            token=lease.token, executions=pack_ids(lease.execution_ids), started_ms=started.started_ms
+        )
     return command, items
 
 

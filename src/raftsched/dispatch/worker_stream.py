@@ -13,17 +13,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ParamSpec, Protocol
 
+from raftsched.dispatch.earlier.reports import REPORTS, Reports
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
-    fail_commands,
     lease_message,
-    note_commands,
     release_command,
     renew_command,
-    started_command,
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
@@ -270,6 +268,10 @@ class WorkerStream:
         # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
         return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
+    @property
+    def _reports(self) -> Reports:
+        return REPORTS[self._core.level]
+
     async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
         """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
         if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.SESSION_RESTRICTION:
@@ -341,7 +343,7 @@ class WorkerStream:
     def _handle_part(self, message: worker_pb2.WorkerMessage) -> None:
         kind = message.WhichOneof("message")
         if kind == "ack":
-            notes = note_commands(message.ack.notes, "ack.notes", self._core.level)
+            notes = self._reports.note_commands(message.ack.notes, "ack.notes")
             ends = ack_commands(message.ack) if message.ack.leases or not notes else []
             self._submit_results(notes + ends, message.ack.sequence)
             if execution_log.isEnabledFor(logging.DEBUG):
@@ -350,9 +352,9 @@ class WorkerStream:
         elif kind == "credit":
             self._credit(message.credit)
         elif kind == "fail":
-            notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
+            notes = self._reports.note_commands(message.fail.notes, "fail.notes")
             watched = message.fail.failures if message.fail.wants_dead_letters else ()
-            self._submit_results(notes + fail_commands(message.fail, self._core.level), message.fail.sequence, watched)
+            self._submit_results(notes + self._reports.fail_commands(message.fail), message.fail.sequence, watched)
             self._hub.failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
@@ -538,7 +540,7 @@ class WorkerStream:
         self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
-        command, ops = started_command(started, self._core.level)
+        command, ops = self._reports.started_command(started)
 
         def on_result(result: Result) -> None:
             if isinstance(result, Acknowledged) and result.stale:

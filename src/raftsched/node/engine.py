@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.fire_loop import FireLoop
 from raftsched.dispatch.leader_duties import LeaderDuties
 from raftsched.dispatch.lease_planner import leases_in
@@ -171,6 +172,9 @@ class Engine:
         self.rounds = Rounds(
             machine=self.machine, submit=self.submit, clock=self.clock, session_ttl_ms=config.session_ttl_ms
         )
+        # The level that `rounds` plans for. It is built for the highest one.
+        self._level = levels.HIGHEST
+        self._sync_level()
         self._fire_loop = FireLoop(
             node_id=config.node_id,
             machine=self.machine,
@@ -229,6 +233,7 @@ class Engine:
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
         waits.append(self.replica.tick())
         self._sync_membership()
+        self._sync_level()
         self._detect_snapshot()
         self._sync_leadership()
         now_s = self.clock.monotonic()
@@ -256,6 +261,7 @@ class Engine:
         if self.replica.is_leader:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
+            late_ms = late_ms if self.machine.level >= levels.OVERLOAD_GRACE else 0
             waits += self._bulk_loop.poll(now_s), self._duties.poll(self._live_nodes(now_s), late_ms)
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
@@ -392,6 +398,11 @@ class Engine:
         self._peers.sync_members(peers)
         self._reports.sync_members(membership.members)
         self._duties.review_now()
+
+    def _sync_level(self) -> None:
+        if self._level != self.machine.level:
+            self._level = self.machine.level
+            use_level(self.rounds, self._level)
 
     def _detect_snapshot(self) -> None:
         if self.machine.applied_index > self._watched_index:

@@ -10,22 +10,18 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
 
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
-from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
-from raftsched.state.earlier.interning import WholeProfileInterner
-from raftsched.state.earlier.names import NameWriterOfLevel1
-from raftsched.state.earlier.scheduler.migration import MigratingReadyQueue
+from raftsched.state.earlier.components import components_at
+from raftsched.state.earlier.scheduler.migration import MigratingReadyQueue, earlier_lanes, unless_migrated
+from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
-from raftsched.state.memory.interning import Interner
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
@@ -34,17 +30,15 @@ from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import Queues
+from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.arrays import Ints
-from raftsched.store.due.writing import DueIndex
-from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
 from raftsched.store.files.prefetch import Prefetcher
-from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
@@ -52,12 +46,6 @@ from raftsched.v1 import audit_pb2
 
 T = TypeVar("T")
 L = TypeVar("L", bound=Hashable)
-
-_WRITERS_OF_LEVEL: dict[int, tuple[type[Executions], type[Feed], type[NameWriter]]] = {
-    levels.LEVEL_1: (ExecutionsOfLevel1, FeedOfLevel1, NameWriterOfLevel1),
-    levels.LEVEL_2: (ExecutionsOfLevel2, FeedOfLevel2, NameWriter),
-    levels.LEVEL_3: (ExecutionsOfLevel3, FeedOfLevel3, NameWriter),
-}
 
 
 class ApplyContext:
@@ -83,6 +71,8 @@ class ApplyContext:
         # The interned names, schedules and profiles. A profile is a set of job settings that is stored only once.
         self.catalog = Catalog(self.writer, self.state)
         self._use_level(level_of(self.writer))
+        # This starts a hash with the level's function.
+        self.writer.take_digest()
         # The open worker sessions, by id.
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
@@ -90,7 +80,7 @@ class ApplyContext:
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)
         # The ready queue: PENDING executions that wait for a lease.
-        self.ready = self._new_ready(0)
+        self.ready: ReadyQueue = self._new_ready(0)
         # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
         self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
         for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
@@ -138,7 +128,7 @@ class ApplyContext:
     def raise_level_to(self, level: int) -> None:
         """Switches to a new cluster level, which selects behaviour and stored formats.
 
-        This replaces `due`, `executions`, `feed` and `names`, so no other object may cache them across commands.
+        This replaces `due`, `executions`, `feed`, `job_writer` and `names`, so no other object may cache them.
         """
         # The old `executions` may have buffered changes to the execution index. If those were written later, they
         # would overwrite what the new `executions` has changed in the meantime.
@@ -150,12 +140,21 @@ class ApplyContext:
     def _use_level(self, level: int) -> None:
         # Code whose behaviour differs between levels checks this field; see model/levels.py.
         self.level = level
-        executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
-        self.feed: Feed = feed(self.writer, self.catalog)
-        self.catalog.use_interner(Interner if level >= levels.SPLIT_PROFILES else WholeProfileInterner)
-        self.due = DueIndex(self.writer) if level >= levels.DUE_RANGES else DueIndexOfLevel3(self.writer)
-        self.names: NameWriter = names(self.writer)
-        self.executions: Executions = executions(self.writer, self.feed)
+        chosen = components_at(level, self.writer)
+        self.feed: Feed = chosen.feed(self.writer, self.catalog)
+        self.catalog.use_interner(chosen.interner)
+        self.due = chosen.due(self.writer)
+        self.names = chosen.names(self.writer)
+        self.executions: Executions = chosen.executions(self.writer, self.feed)
+        self.job_writer = chosen.job_writer
+        # An entry that raises the level is still hashed with the old function.
+        self.writer.new_hash = chosen.new_hash
+
+    def trim(self) -> None:
+        """Drops the in-memory structures that are no longer needed. Call it only between entries."""
+        self.ready = unless_migrated(self.ready)
+        self.suspects.trim()
+        self.executions.fit_cache(self.queues.total_ready + self.state.leased, self.state.executions)
 
     def use_tokens(self, count: int) -> None:
         """Records that the current command has also used the `count` tokens after its own; at most `spare_tokens`."""
@@ -170,18 +169,22 @@ class ApplyContext:
             ready.flush()
         self._ready_blocks.flush(self.executions.statuses)
 
-    def _new_ready(self, suspicion: int) -> MigratingReadyQueue:
+    def _new_ready(self, suspicion: int) -> ReadyQueue:
         shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors
-        return MigratingReadyQueue(*shared, suspicion, read=self._read_executions)
+        return unless_migrated(MigratingReadyQueue(*shared, suspicion, read=self._read_executions))
 
     def _read_executions(self, ids: Ints) -> ExecutionBatch:
         return self.executions.read(ids)
 
-    def ready_queues(self) -> Sequence[MigratingReadyQueue]:
+    def ready_queues(self) -> Sequence[ReadyQueue]:
         """Returns the main ready queue, and then those of the suspects in order of suspicion."""
         return (self.ready, *self.suspects.all_ready()) if self.suspects else (self.ready,)
 
-    def ready_for(self, suspicion: int) -> MigratingReadyQueue:
+    def earlier_lanes(self) -> list[ReadyLanes]:
+        """Returns the parts of the ready queues that are still stored as at levels 1 to 3, which is usually none."""
+        return earlier_lanes(self.ready_queues())
+
+    def ready_for(self, suspicion: int) -> ReadyQueue:
         """Returns the ready queue for executions with this suspicion.
 
         An execution's suspicion grows each time that its worker crashes; see model/suspicion.py. Suspects have separate

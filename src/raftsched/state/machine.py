@@ -34,8 +34,10 @@ from raftsched.state.commands import announce, deadlines, family_walks, pause_mi
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
-from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of, reclaim_is_due
+from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.commands import commands_at
+from raftsched.state.earlier.scheduler.migration import earlier_lanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.feed import Change
 from raftsched.state.memory.job_metrics import JobMetrics
@@ -113,6 +115,7 @@ class Machine:
         # Called on the core thread with each entry's index and events, or with None when a snapshot replaces the state.
         self.change_watcher: Callable[[int, Sequence[Change] | None], None] | None = None
         self.dirty_ops = self.dirty_executions = 0
+        self._commands = {level: commands_at(level) for level in levels.RELEASE_OF_LEVEL}
         self._load()
 
     def _load(self) -> None:
@@ -136,9 +139,7 @@ class Machine:
         self.level = context.level
         self.rewind = context.rewind
         ready = context.ready.by_queue
-        context.suspects.trim()
-        if context.level >= levels.EXECUTION_BLOCKS:
-            context.executions.cache.fit(context.queues.total_ready + context.state.leased, context.state.executions)
+        context.trim()
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
@@ -212,9 +213,7 @@ class Machine:
             return ()
         if self._context.now_ms < decoded.now_ms < keys.MAX_MS:
             self._context.now_ms = decoded.now_ms
-        elif (
-            decoded.rewinds and 0 < decoded.now_ms < self._context.now_ms and self._context.level >= levels.CLOCK_REWIND
-        ):
+        elif decoded.rewinds and 0 < decoded.now_ms < self._context.now_ms:
             begin_rewind(self._context, decoded.now_ms)
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
@@ -225,8 +224,9 @@ class Machine:
 
     def _apply_command(self, data: bytes, effects: Effects) -> None:
         context = self._context
+        commands = self._commands[context.level]
         try:
-            command = command_pb2.Command.FromString(data)
+            command = commands.decode(data)
         except DecodeError:
             context.state.unintelligible += 1
             return
@@ -240,16 +240,16 @@ class Machine:
             return
         result: Result
         try:
-            if name is None or (apply := function_of(name, context.level)) is None:
+            if name is None or (apply := commands.functions.get(name)) is None:
                 context.state.unintelligible += 1
                 raise InvalidField("names no operation that exists at this cluster level", field="op")
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
-            if command.audit.action and context.level >= levels.AUDIT_TRAIL:
+            if command.audit.action:
                 apply = partial(audit.apply_recorded, command, apply)
-            if command.session and context.level >= levels.NAMESPACE_SESSIONS:
+            if command.session:
                 apply = partial(own_leases.apply_for_session, command.session, apply)
-            if command.HasField("naming") and context.level >= levels.PINNED_NAMES:
+            if command.HasField("naming"):
                 apply = partial(pinned_names.apply_named, command.naming, apply)
             if command.HasField("once"):
                 result = request_ids.apply_once(command.once, apply, context, getattr(command, name))
@@ -345,10 +345,10 @@ class Machine:
 
         `queue` is the queue's packed id. Examines at most `most` such lanes, counted over all queues. Thread-safe.
         """
-        return self._context.ready.earlier.mixed_heads(queue, most)
+        return [head for lanes in earlier_lanes([self._context.ready]) for head in lanes.mixed_heads(queue, most)]
 
     def lane_heads(self, queue: str, suspicion: int, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution id, lane) for up to `most` lanes of level 4, by priority. Thread-safe."""
+        """Returns (oldest execution id, lane) for up to `most` lanes, by priority. Thread-safe."""
         ready_queues = self._context.ready, *self._context.suspects.ready_queues()
         return [head for ready in ready_queues if ready.suspicion == suspicion for head in ready.heads(queue, most)]
 
@@ -471,7 +471,7 @@ class Machine:
 
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
         """Whether a cheap check suggests that the Reclaim command would find expired rows."""
-        return reclaim_is_due(self._context, settings, now_ms)
+        return self._commands[self.level].reclaim_is_due(self._context, settings, now_ms)
 
     def unverified_since_ms(self) -> int:
         """Returns when the last verification began, in which all nodes hash their whole state for comparison.

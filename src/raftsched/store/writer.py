@@ -5,7 +5,6 @@ Two stores that received the same calls in the same order have the same digest, 
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice, repeat
@@ -14,16 +13,15 @@ from typing import Protocol, Self, cast
 import lmdb
 import xxhash
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, level_of
+from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
 _FEWEST_CURSOR_MOVES = 4
 
 
-class _Hash(Protocol):
+class Hash(Protocol):
     def update(self, data: bytes, /) -> None: ...
 
     def digest(self) -> bytes: ...
@@ -43,8 +41,10 @@ class Writer:
         self.tables: Tables = store.tables
         self.shared = store.shared
         self._tags = store.tags
+        # The hash function. A change takes effect at the next `take_digest`.
+        self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
         # The running hash of the writes since the last `take_digest`.
-        self._hash = self._new_hash()
+        self._hash: Hash = self.new_hash()
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
         # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
@@ -54,12 +54,8 @@ class Writer:
         for part in salt:
             self._hash.update(part)
         digest = self._hash.digest()[:DIGEST_BYTES]
-        self._hash = self._new_hash()
+        self._hash = self.new_hash()
         return digest
-
-    def _new_hash(self) -> _Hash:
-        """Picks the function by the store's level. An entry that raises the level is thus hashed with the old one."""
-        return xxhash.xxh3_128() if level_of(self) >= levels.FAST_DIGEST else hashlib.sha256()
 
     def allow_preemption(self) -> None:
         """Call it in a long loop that does not access the store; see `Store.preempt`."""

@@ -44,7 +44,7 @@ class Outages:
         if timeline.now_s >= self._fault_s:
             return
         engine = next((node.live.engine for node in self._nodes if node.is_responsive and node.leads), None)
-        # A new cluster passes through the earlier levels, which do not record all these ticks.
+        # The earlier levels do not record all these ticks.
         if engine is None or engine.machine.level < levels.LEVEL_4:
             timeline.after(2 * MILLISECOND_US, self._change_jobs)
             return

@@ -231,7 +231,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "cancels without asking",
         "the compare-and-set of a cancel removed",
-        lambda: mock.patch.dict(table._APPLY, {"cancel_job": _cancel_at_once}),
+        lambda: mock.patch.dict(table.APPLY, {"cancel_job": _cancel_at_once}),
         "a run that started after a confirmed cancel",
         (),
         workers=1,

@@ -8,7 +8,6 @@ from raftsched.dispatch import failure_log
 from raftsched.dispatch.worker_messages import FAILED_AT_ONCE, fail_commands
 from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.model.errors import ProtocolViolation
-from raftsched.model.levels import LEVEL_2
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import SETTINGS, Setup
 
@@ -35,16 +34,16 @@ async def test_the_log_sums_up_a_flood(caplog: pytest.LogCaptureFixture, monkeyp
 
 def test_a_large_message_is_cut_into_blocks_and_a_bad_field_is_named() -> None:
     message = failed(FAILED_AT_ONCE + 5)
-    parts = [(len(command.fail.blocks), ops) for command, ops in fail_commands(message, LEVEL_2)]
+    parts = [(len(command.fail.blocks), ops) for command, ops in fail_commands(message)]
     assert parts == [(1, FAILED_AT_ONCE), (1, 5)]
     message.failures[FAILED_AT_ONCE].retry_after_ms = -1
     with pytest.raises(ProtocolViolation) as refused:
-        fail_commands(message, LEVEL_2)
+        fail_commands(message)
     assert refused.value.field == f"fail.failures[{FAILED_AT_ONCE}].retry_after_ms"
 
 
 def test_a_message_that_names_an_execution_twice_keeps_its_order() -> None:
     message = failed(2)
     message.failures.add(execution_id=0, permanent=True)
-    ((command, _),) = fail_commands(message, LEVEL_2)
+    ((command, _),) = fail_commands(message)
     assert [failure.execution for failure in command.fail.failures] == [0, 1, 0]

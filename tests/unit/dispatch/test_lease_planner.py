@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import (
     COMMANDS_AT_ONCE,
     EMPTY_WAIT_S,
@@ -312,7 +313,8 @@ def test_one_command_asks_for_streams_until_their_free_slots_suffice() -> None:
 )
 def test_a_round_is_bounded_and_those_left_out_come_next(level: int, credit: int, served: int) -> None:
     setup = fleet(100_000, [(credit, 0)] * (served + 5))
-    setup.views.level, began_s = level, setup.clock.now_s
+    plan_for_level(setup.planner, level)
+    began_s = setup.clock.now_s
     first = setup.planner.plan()
     assert sum(len(one.command.lease_many.shares) or 1 for one in first) == served
     for proposal in first:

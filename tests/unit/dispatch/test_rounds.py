@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.dispatch.earlier.reports import REPORTS
+from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.lease_planner import RETRIES_AT_ONCE
 from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
-from raftsched.dispatch.worker_messages import release_command, renew_command, started_command
+from raftsched.dispatch.worker_messages import release_command, renew_command
 from raftsched.internal.v1.command_pb2 import Command, CreateJobs
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
@@ -27,6 +29,7 @@ class Setup:
     def __init__(self, node: Node) -> None:
         self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
         self.rounds = Rounds(machine=node.machine, submit=self.submitted, clock=self.clock, session_ttl_ms=10_000)
+        use_level(self.rounds, node.machine.level)
         self.granted: list[Leased] = []
 
     def connect(self, workers: int, credit: int, *, uses_exchanges: bool = True) -> None:
@@ -85,7 +88,7 @@ def any_command(rng: random.Random, leased: Leased, level: int) -> Command:
         [
             Command(fail={"failures": [{"token": token, "execution": one, "error": "no"} for one in executions]}),
             Command(ack=ack_command(token, executions)),
-            started_command(worker_pb2.Started(leases=leases, started_ms=rng.randrange(1, 3)), level)[0],
+            REPORTS[level].started_command(worker_pb2.Started(leases=leases, started_ms=rng.randrange(1, 3)))[0],
             release_command(worker_pb2.Release(leases=leases))[0],
             Command(change_keys={"claims": claims, "completions": [key] * rng.randrange(3)}),
         ]

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch import fire_loop
+from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
@@ -23,6 +24,7 @@ class Loops:
         self.granted: list[Leased] = []
         node.do(command_pb2.AssignShards(owners=[1] * keys.SHARDS))
         self.lease = LeasePlanner(machine=node.machine, submit=self.submitted, clock=self.clock)
+        plan_for_level(self.lease, node.machine.level)
         self.fire = fire_loop.FireLoop(
             node_id=1,
             machine=node.machine,
@@ -84,6 +86,7 @@ def test_handlers_of_open_streams_count_as_soon_as_the_level_rises(loops: Loops)
         loops.node.create(handler=handler)
     loops.node.fire()
     loops.node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
+    plan_for_level(loops.lease, 2)
     loops.run()
     assert loops.handlers() == ["before", "mine"]
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import Fired, Leased
 from raftsched.state.rules import row_budget
 from raftsched.state.rules.dependencies import upstreams

@@ -5,10 +5,8 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
-from raftsched.store import keys
+from raftsched.state.earlier.components import components_at
 from raftsched.store.environment import Store
-from raftsched.store.formats import format_of_level
-from raftsched.store.meta.meta_keys import META_FORMAT
 from raftsched.store.writer import Writer
 
 KEYS = [bytes((number,)) for number in range(10, 30)]
@@ -95,7 +93,7 @@ CALLS: list[Callable[[Writer], object]] = [
 
 
 def set_level(writer: Writer, level: int) -> None:
-    writer.put(writer.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(level)))
+    writer.new_hash = components_at(level, writer).new_hash
 
 
 @pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
@@ -126,8 +124,9 @@ def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: 
 def test_the_hash_function_changes_after_the_rise_to_level_4_with_or_without_a_restart(
     store: Store, writer: Writer
 ) -> None:
-    with writer.uncounted():
-        set_level(writer, levels.LEVEL_4)
+    set_level(writer, levels.LEVEL_3)
+    writer.take_digest()
+    set_level(writer, levels.LEVEL_4)
     # The published hashes of the empty input: the first half of SHA-256, and XXH3 with 128 bits.
     assert writer.take_digest().hex() == "e3b0c44298fc1c149afbf4c8996fb924"
     assert writer.take_digest().hex() == Writer(store).take_digest().hex() == "99aa06d3014798d86001c324468d497f"

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from operator import add
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
@@ -36,7 +36,7 @@ _ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    blocks, reported = command.blocks[:], checked_results(context, command)
+    blocks, reported = command.blocks[:], checked_results(command)
     leased, positions, stale = reports.match(
         context,
         blocks,
@@ -72,8 +72,8 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
     """Sets LEASED executions to RUNNING. Raises InvalidField."""
     check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
-    blocks, has_own_times = command.blocks[:], context.level >= levels.START_TIME_PER_LEASE
-    times_ms = [(has_own_times and block.started_ms) or command.started_ms for block in blocks]
+    blocks = command.blocks[:]
+    times_ms = [block.started_ms or command.started_ms for block in blocks]
     for time_ms in times_ms:
         check_time(time_ms, "blocks.started_ms")
     leased, positions, stale = reports.match(context, blocks, START, lambda found: is_in(found, STARTED_BEFORE))
@@ -112,10 +112,9 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         end_as_revoked(context, execution_key, execution_row)
 
 
-def checked_results(context: ApplyContext, command: command_pb2.Ack) -> list[list[bytes]]:
+def checked_results(command: command_pb2.Ack) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported = [block.results[:] for block in command.blocks]
-    has_encodings = context.level >= levels.RESULT_ENCODINGS
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
         check_column(block.executions, f"{field}.executions")
@@ -124,7 +123,7 @@ def checked_results(context: ApplyContext, command: command_pb2.Ack) -> list[lis
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
         if reported[number]:
             _check_results(reported[number], f"{field}.results", count)
-        if has_encodings and len(block.result_encodings) not in (0, len(block.results)):
+        if len(block.result_encodings) not in (0, len(block.results)):
             raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
     return reported

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
@@ -143,7 +143,7 @@ def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProf
 
 
 def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:
-    if command.jobs or context.level < levels.PACKED_CREATES:
+    if command.jobs:
         return columns(context.writer, command)
     if any(profile.dependency_rule for profile in profiles):
         raise InvalidField("cannot contain jobs with upstreams; list those in the field `jobs`", field="packed")

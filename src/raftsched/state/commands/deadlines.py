@@ -7,32 +7,18 @@ risen. The command is unrelated to the ticks of a schedule.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.retry import RUN_TIMEOUT_CLASS
-from raftsched.state.commands import cancelled_backlog, delete, restamp, schedules, sessions
+from raftsched.state.commands import cancelled_backlog, delete, restamp, run_timeouts, schedules, sessions, set_level
 from raftsched.state.commands.rewind.slices import continue_rewind
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules.executions import (
-    batch_failures,
-    failures,
-    indexing,
-    lease_blocks,
-    namespace_lanes,
-    readiness,
-)
+from raftsched.state.results import Done
 from raftsched.state.rules.firing import backfill_slices
-from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import keys
 from raftsched.store.executions import families
-from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.v1 import worker_pb2
 
 # The most deadlines that one command processes. More would delay the commands behind it in the log.
 MAX_DEADLINES = 10_000
@@ -40,11 +26,6 @@ MAX_DEADLINES = 10_000
 # That covers about a hundred deleted jobs or backfills with little to do, or one or two with much. The budget is small,
 # because no caller waits for this work and thousands of items may be pending.
 BACKGROUND_ROWS = 1_000
-# The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
-RECHECK_MS = 500
-# Workers enforce run timeouts themselves, and the cluster does so only if no report has come this long afterwards. The
-# delay covers an outcome from just before the timeout that the worker and its node are still batching.
-REPORT_GRACE_MS = 500
 _BACKGROUND_WORK: dict[int, Callable[[ApplyContext, bytes], None]] = {
     keys.DELETION: delete.remove_more,
     keys.BACKFILL: backfill_slices.advance,
@@ -64,7 +45,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
         times.append(max(expiry_ms + grace_ms, context.state.session_floor_ms))
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
-        times.append(max(timeout_ms + _report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
+        times.append(max(timeout_ms + run_timeouts.report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
     for kind in (keys.START_DEADLINE, *_BACKGROUND_WORK):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
@@ -74,11 +55,8 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
-        or stored_counts.is_migrating(context)
-        or indexing.is_in_progress(context)
+        or set_level.is_migrating(context)
         or restamp.is_in_progress(context)
-        or context.catalog.moves_lanes
-        or readiness.is_migrating(context)
         or not context.graph.is_empty
         or families.has_work(context.writer)
     ):
@@ -98,16 +76,16 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     compaction.advance_if_due(context)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
-        grace_ms = command.grace_ms if context.level >= levels.OVERLOAD_GRACE else 0
+        grace_ms = command.grace_ms
         for key in _expired(context, keys.SESSION_EXPIRY, limit, grace_ms):
             if budget.is_spent:
                 break
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
-        for key in _expired(context, keys.RUN_TIMEOUT, limit, _report_grace_ms(context) + grace_ms):
+        for key in _expired(context, keys.RUN_TIMEOUT, limit, run_timeouts.report_grace_ms(context) + grace_ms):
             if budget.is_spent:
                 break
-            _expire_run_timeout(context, key)
+            run_timeouts.expire(context, key)
     for key in _expired(context, keys.START_DEADLINE, limit):
         if budget.is_spent:
             break
@@ -120,67 +98,9 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
-    stored_counts.count_some(context, min(command.limit, BACKGROUND_ROWS))
-    indexing.index_some(context, min(command.limit, BACKGROUND_ROWS))
-    namespace_lanes.move_some(context, min(command.limit, BACKGROUND_ROWS))
-    readiness.migrate_some(context, command.limit)
+    set_level.migrate_some(context, command.limit, BACKGROUND_ROWS)
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()
-
-
-def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
-    """Fails those executions of a lease block that are unfinished and have the run timeout that has just expired."""
-    _, _, session, token = keys.unpack_deadline(key)
-    value = context.writer.get(context.tables.deadlines, key)
-    context.writer.delete(context.tables.deadlines, key)
-    lease = keys.lease(session, token)
-    block = lease_blocks.find(context, lease)
-    if block is None or value is None:
-        return
-    timeout_ms = keys.unpack_id(value)
-    time_ms = block.leased_ms + timeout_ms
-    execution_keys = id_columns.split_ids(block.executions)
-    execution_rows = context.executions.get_all(execution_keys)
-    over = [
-        (execution_key, execution_row)
-        for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True)
-        if context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).run_timeout_ms == timeout_ms
-    ]
-    if not over:
-        return
-    is_silent = context.level >= levels.SILENT_WORKER_TIMEOUTS and context.sessions[session].renewed_ms < time_ms
-    if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
-        # The worker has sent no heartbeat since the timeout expired, and the timeout would rule out a retry. Another
-        # job may have crashed the worker, so the decision is deferred. If a heartbeat arrives, the attempt really ran
-        # too long. If the session expires, the executions only lose their lease.
-        _defer_timeout(context, session, token, value)
-        return
-    lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
-    error = f"run timeout of {timeout_ms} ms exceeded"
-    failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-    if context.level >= levels.EXECUTION_BLOCKS:
-        ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
-        batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
-        # Few rows are written for a whole lease block, but each execution counts against the command's budget.
-        context.writer.written_rows += len(over)
-    else:
-        for execution_key, execution_row in over:
-            started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
-            failures.fail(context, execution_key, execution_row, replace(failure, started_ms=started_ms))
-    executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
-    context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
-
-
-def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
-    """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the lease block has that time."""
-    again_ms, table = context.now_ms + RECHECK_MS - _report_grace_ms(context), context.tables.deadlines
-    while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
-        again_ms += 1
-    context.writer.put(table, key, timeout)
-
-
-def _report_grace_ms(context: ApplyContext) -> int:
-    return REPORT_GRACE_MS if context.level >= levels.REPORT_GRACE else 0
 
 
 def _expired(context: ApplyContext, kind: int, limit: int, grace_ms: int = 0) -> list[bytes]:

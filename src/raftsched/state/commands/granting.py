@@ -24,6 +24,12 @@ def grant(
     `taken` has the records from before the lease, block after block.
     """
     lease_blocks.add(context, taken, blocks)
+    return results_of(context, taken, blocks, progress)
+
+
+def results_of(
+    context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
+) -> list[Leased]:
     if not context.is_own:
         return []
     event_counters.leased(context, taken)

@@ -14,7 +14,6 @@ from typing import NamedTuple
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
@@ -41,7 +40,6 @@ from raftsched.store.executions.note_rows import ProgressRow
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 4_000
-_MAX_EXECUTIONS_BEFORE_LEVEL_4 = 2_000
 # The most executions in one selection that have progress from an earlier attempt. That keeps a message within the
 # 8 MiB of progress that the worker protocol allows.
 MAX_WITH_PROGRESS = 2_000
@@ -216,8 +214,7 @@ def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]
     if context.suspects.runs_alone(session):
         return []
     suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
-    max_size = MAX_EXECUTIONS if context.level >= levels.EXECUTION_BLOCKS else _MAX_EXECUTIONS_BEFORE_LEVEL_4
-    return [*suspects, (context.ready, max_size)]
+    return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
 def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:

@@ -147,7 +147,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             gone.append(key)
     if gone:
         writer.delete_many(tables.awaiting_ticks, gone)
-        job_table.put_heads(writer, packed_jobs, job_values)
+        context.job_writer.put_heads(writer, packed_jobs, job_values)
         context.due.put_jobs(due_jobs, due_ms, rows.DUE_TICK)
 
 

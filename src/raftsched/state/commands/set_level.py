@@ -1,4 +1,9 @@
-"""Applies SetLevel, which moves the cluster to the next level at the same log entry on every replica."""
+"""Applies SetLevel, which moves the cluster to the next level at the same log entry on every replica.
+
+A level may begin with migrations, each of which continues in bounded slices of later commands.
+"""
+
+from collections.abc import Callable
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -6,14 +11,18 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.commands import cancelled_backlog, pause_migration, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
+from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
-from raftsched.state.rules.executions import indexing, readiness
+from raftsched.state.rules.executions import indexing, namespace_lanes
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.retention import reindexing
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
 from raftsched.store.meta import meta_keys
+
+# The most executions that one command moves out of each ready queue of an earlier level.
+MIGRATED_AT_ONCE = 2_000
 
 
 def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Done:
@@ -30,21 +39,34 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
-    if command.level == levels.LEVEL_2:
-        _begin_level_2(context)
-    elif command.level == levels.LEVEL_3:
-        retirements.begin_level(context)
-        pause_migration.begin_level(context)
-    elif command.level == levels.LEVEL_4:
-        restamp.begin_level(context)
-        cancelled_backlog.begin_level(context)
-        reindexing.begin(context)
-        readiness.migrate_some(context)
+    for begin in _MIGRATIONS.get(command.level, ()):
+        begin(context)
     return Done()
 
 
+def is_migrating(context: ApplyContext) -> bool:
+    """Whether `migrate_some` has work."""
+    return (
+        stored_counts.is_migrating(context)
+        or indexing.is_in_progress(context)
+        or context.catalog.moves_lanes
+        or bool(migrating(context.ready_queues()))
+    )
+
+
+def migrate_some(context: ApplyContext, limit: int, most_rows: int) -> None:
+    """Advances each migration by up to `limit` items. Those that write a row for each item stop at `most_rows`."""
+    for advance in (stored_counts.count_some, indexing.index_some, namespace_lanes.move_some):
+        advance(context, min(limit, most_rows))
+    _move_backlog(context, limit)
+
+
+def _move_backlog(context: ApplyContext, limit: int = MIGRATED_AT_ONCE) -> None:
+    for ready in migrating(context.ready_queues()):
+        ready.migrate(min(limit, MIGRATED_AT_ONCE))
+
+
 def _begin_level_2(context: ApplyContext) -> None:
-    """Starts the migrations of level 2. Each continues in bounded slices of later commands."""
     context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
     stored_counts.begin_level(context)
@@ -53,3 +75,10 @@ def _begin_level_2(context: ApplyContext) -> None:
     verify.begin_interval(context)
     if context.state.jobs:
         context.writer.put(context.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))
+
+
+_MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
+    levels.LEVEL_2: (_begin_level_2,),
+    levels.LEVEL_3: (retirements.begin_level, pause_migration.begin_level),
+    levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
+}

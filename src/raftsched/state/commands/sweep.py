@@ -260,7 +260,9 @@ def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], work: 
         if tenant := prefix[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.TENANT_QUEUE_BYTES]:
             names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
         if len(context.writer.get_many(context.tables.interned, names)) < len(names):
-            context.ready.earlier.remove_cursor(prefix)
+            context.writer.delete(context.tables.meta, key)
+            for lanes in context.earlier_lanes():
+                lanes.forget_cursor(prefix)
             work.removed += 1
 
 

@@ -1,17 +1,10 @@
-"""Maps each command to the function that applies it, for each cluster level.
-
-The level is a replicated number that selects which release's behaviour all nodes use. machine.py looks up every command
-here.
-"""
+"""Maps each command to the function that applies it. state/earlier/commands.py lists what earlier levels lack."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
-from raftsched.model import levels
-from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import (
     alerts,
@@ -60,15 +53,6 @@ from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify
 from raftsched.state.context import ApplyContext
-from raftsched.state.earlier import acknowledge as earlier_acknowledge
-from raftsched.state.earlier import fail as earlier_fail
-from raftsched.state.earlier import lease as earlier_lease
-from raftsched.state.earlier import retention as earlier_retention
-from raftsched.state.earlier import retries as earlier_retries
-from raftsched.state.earlier.create_each import apply_create_each
-from raftsched.state.earlier.ensure import apply_ensure_at_level_2
-from raftsched.state.earlier.fire import apply_fire_at_level_3
-from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
@@ -79,12 +63,11 @@ from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
 
-_Apply = Callable[[ApplyContext, Any], Result]
+Apply = Callable[[ApplyContext, Any], Result]
 
-# The function of each command at level 1, by the name of its field in Command.op.
-_APPLY: dict[str, _Apply] = {
+# The function of each command, by the name of its field in Command.op.
+APPLY: dict[str, Apply] = {
     "create_jobs": apply_create_jobs,
-    "create_each": apply_create_each,
     "cancel_job": apply_cancel_job,
     "cancel_execution": apply_cancel_execution,
     "trigger_job": apply_trigger_job,
@@ -97,7 +80,7 @@ _APPLY: dict[str, _Apply] = {
     "resume_job": apply_resume_job,
     "replay_dead_letters": apply_replay_dead_letters,
     "discard_dead_letters": apply_discard_dead_letters,
-    "fire": apply_fire_at_level_1,
+    "fire": apply_fire,
     "tick": deadlines.apply_tick,
     "extend_ticks": apply_extend_ticks,
     "replace_ticks": apply_replace_ticks,
@@ -110,76 +93,54 @@ _APPLY: dict[str, _Apply] = {
     "open_session": apply_open_session,
     "close_session": apply_close_session,
     "renew": apply_renew,
-    "lease": earlier_lease.apply_lease,
-    "release": earlier_acknowledge.apply_release,
-    "started": earlier_acknowledge.apply_started,
-    "ack": earlier_acknowledge.apply_ack,
-    "fail": earlier_fail.apply_fail,
-    "reclaim": earlier_retention.apply_reclaim,
+    "lease": apply_lease,
+    "release": apply_release,
+    "started": apply_started,
+    "ack": apply_ack,
+    "fail": apply_fail,
+    "reclaim": retention.apply_reclaim,
     "claim_key": dedup.apply_claim_key,
     "complete_key": dedup.apply_complete_key,
     "put_limit": apply_put_limit,
     "delete_limit": apply_delete_limit,
-}
-# Commands that are new at a level, or have another function from that level on.
-_APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
-    levels.LEVEL_2: {
-        "fire": apply_fire_at_level_2,
-        "announce_member": announce.apply_announce_member,
-        "create_bulk_action": bulk.apply_create_bulk_action,
-        "cancel_bulk_action": bulk.apply_cancel_bulk_action,
-        "bulk_slice": bulk.apply_bulk_slice,
-        "note_transfer": announce.apply_note_transfer,
-        "change_workflow": workflows.apply_change_workflow,
-        "trigger_workflow": workflows.apply_trigger_workflow,
-        "ensure": apply_ensure_at_level_2,
-        "change_keys": dedup.apply_change_keys,
-        "name_handlers": apply_name_handlers,
-        "pause_queue": apply_pause_queue,
-        "resume_queue": apply_resume_queue,
-        "put_alert_rule": alerts.apply_put_rule,
-        "delete_alert_rule": alerts.apply_delete_rule,
-        "put_alert_channel": alerts.apply_put_channel,
-        "delete_alert_channel": alerts.apply_delete_channel,
-        "test_alert_channel": alerts.apply_test_channel,
-        "report_alerts": alerts.apply_report,
-        "record_delivery": alerts.apply_record_delivery,
-        "relay_cancel": apply_relay_cancel,
-        "sweep": sweep.apply_sweep,
-    },
-    levels.LEVEL_3: {
-        "fire": apply_fire_at_level_3,
-        "ensure": ensure.apply_ensure,
-        "retry_now": partial(apply_retry_now, make_ready=earlier_retries.make_retries_ready),
-        "keep_notes": apply_keep_notes,
-        "suppress_jobs": ensure.apply_suppress_jobs,
-        "record_timings": apply_record_timings,
-        "put_grant": grants.apply_put_grant,
-        "revoke_grant": grants.apply_revoke_grant,
-        "set_access_mode": grants.apply_set_access_mode,
-    },
-    levels.LEVEL_4: {
-        "fire": apply_fire,
-        "intern_profiles": apply_intern_profiles,
-        "spawn_children": spawning.apply_spawn_children,
-        "check_wait": waiting.apply_check_wait,
-        "cancel_children": cancelling.apply_cancel_children,
-        "cancel_jobs_by_key": apply_cancel_jobs_by_key,
-        "signal_job": signals.apply_signal_job,
-        "restrict_session": apply_restrict_session,
-        "lease": apply_lease,
-        "release": apply_release,
-        "started": apply_started,
-        "ack": apply_ack,
-        "fail": apply_fail,
-        "retry_now": apply_retry_now,
-        "reclaim": retention.apply_reclaim,
-    },
-    levels.LEVEL_5: {
-        "lease_many": apply_lease_many,
-        "create_many": apply_create_many,
-        "declare_tasks": apply_declare_tasks,
-    },
+    "announce_member": announce.apply_announce_member,
+    "create_bulk_action": bulk.apply_create_bulk_action,
+    "cancel_bulk_action": bulk.apply_cancel_bulk_action,
+    "bulk_slice": bulk.apply_bulk_slice,
+    "note_transfer": announce.apply_note_transfer,
+    "change_workflow": workflows.apply_change_workflow,
+    "trigger_workflow": workflows.apply_trigger_workflow,
+    "ensure": ensure.apply_ensure,
+    "change_keys": dedup.apply_change_keys,
+    "name_handlers": apply_name_handlers,
+    "pause_queue": apply_pause_queue,
+    "resume_queue": apply_resume_queue,
+    "put_alert_rule": alerts.apply_put_rule,
+    "delete_alert_rule": alerts.apply_delete_rule,
+    "put_alert_channel": alerts.apply_put_channel,
+    "delete_alert_channel": alerts.apply_delete_channel,
+    "test_alert_channel": alerts.apply_test_channel,
+    "report_alerts": alerts.apply_report,
+    "record_delivery": alerts.apply_record_delivery,
+    "relay_cancel": apply_relay_cancel,
+    "sweep": sweep.apply_sweep,
+    "retry_now": apply_retry_now,
+    "keep_notes": apply_keep_notes,
+    "suppress_jobs": ensure.apply_suppress_jobs,
+    "record_timings": apply_record_timings,
+    "put_grant": grants.apply_put_grant,
+    "revoke_grant": grants.apply_revoke_grant,
+    "set_access_mode": grants.apply_set_access_mode,
+    "intern_profiles": apply_intern_profiles,
+    "spawn_children": spawning.apply_spawn_children,
+    "check_wait": waiting.apply_check_wait,
+    "cancel_children": cancelling.apply_cancel_children,
+    "cancel_jobs_by_key": apply_cancel_jobs_by_key,
+    "signal_job": signals.apply_signal_job,
+    "restrict_session": apply_restrict_session,
+    "lease_many": apply_lease_many,
+    "create_many": apply_create_many,
+    "declare_tasks": apply_declare_tasks,
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
@@ -207,17 +168,3 @@ TIMESTAMPED = frozenset(
         "replace_ticks",
     }
 )
-
-
-def reclaim_is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
-    if context.level < levels.EXPIRY_INDEX:
-        return earlier_retention.is_due(context, settings, now_ms)
-    return retention.is_due(context, settings, now_ms)
-
-
-def function_of(name: str, level: int) -> _Apply | None:
-    """Returns the function that applies the named command at this level; None if the level has no such command."""
-    for since in range(level, levels.LEVEL_1, -1):
-        if name in _APPLY_FROM_LEVEL[since]:
-            return _APPLY_FROM_LEVEL[since][name]
-    return _APPLY.get(name)

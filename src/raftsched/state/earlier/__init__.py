@@ -1,13 +1,12 @@
-"""Code that only cluster levels 1 to 3 run. A level selects which release's behaviour and formats a cluster uses.
+"""The code of earlier cluster levels. A level selects which release's behaviour and formats a cluster uses.
 
 During a rolling upgrade, this code must make exactly the same writes as the old releases. The golden logs in
-`tests/released/`, which were recorded with those releases, check that. These modules call it:
+`tests/released/`, which were recorded with those releases, check that. There are three ways in:
 
-* `commands/table.py` selects the commands: `fire` and `firing`, `lease`, `acknowledge`, `fail`, `ensure` and
-  `retention`.
-* `context.py` selects the classes in `executions`, `feed`, `interning`, `names` and `scheduler/`.
-* `commands/set_level.py` calls `retirements` once, when the cluster reaches level 3.
+* `machine.py` gets each level's commands from `commands`.
+* `context.py` gets each level's classes from `components`, and its ready queues from `scheduler/migration.py`.
+* `commands/set_level.py` starts and advances the migrations.
 
-`scheduler/migration.py` also moves the backlog of these levels into level 4's ready queue. The stored forms of these
+`scheduler/migration.py` also moves the backlog of levels 1 to 3 into level 4's ready queue. The stored forms of these
 levels are in store/earlier/, because queries, which may not import this package, still read them.
 """

@@ -11,8 +11,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.acknowledge import STARTED_BEFORE, check_blocks, checked_results
 from raftsched.state.context import ApplyContext, check_time
+from raftsched.state.earlier.run_times import bounded, bounded_column
+from raftsched.state.earlier.scheduler.migration import lanes_of
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import completions, lease_blocks, run_times
+from raftsched.state.rules.executions import completions, lease_blocks
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
 from raftsched.state.rules.metrics import event_counters
@@ -21,6 +23,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
 from raftsched.store.earlier.columns import Segment
 from raftsched.store.earlier.groups import Group
+from raftsched.store.earlier.migration import groups_of
 from raftsched.store.id_columns import picked
 from raftsched.store.id_ranges import ranges_in
 
@@ -33,7 +36,7 @@ Transition = Callable[[int, Sequence[Group]], bool]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    checked_results(context, command)
+    checked_results(command)
     stale: list[int] = []
     for block in command.blocks:
         positions = _LeaseBlockPositions(block.executions)
@@ -50,9 +53,9 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
             if after is None:
                 return status == int(ExecutionState.SUCCEEDED)
             leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
-            recorded = run_times.bounded_column(context, leased_ms, times)
+            recorded = bounded_column(context, leased_ms, times)
             ended = [one.with_status(after, positions.times_of(one, recorded)) for one in leased]
-            context.executions.earlier.put_groups(ended, ended_by_ms=context.now_ms)
+            groups_of(context.executions).put_groups(ended, ended_by_ms=context.now_ms)
             _end_lease(context, leased)
             if results:
                 _store_results(context, leased, positions, results[:])
@@ -75,9 +78,9 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
         if after is None:
             return status in STARTED_BEFORE
         leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
-        started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
+        started_ms, _ = bounded(context, leased_ms, command.started_ms, command.started_ms)
         times = id_columns.pack_ids((started_ms, 0))
-        context.executions.earlier.put_groups([one.with_status(after, times) for one in leased])
+        groups_of(context.executions).put_groups([one.with_status(after, times) for one in leased])
         return True
 
     stale: list[int] = []
@@ -98,7 +101,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
         wanted = groups.segments(leased)
         if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(leased)):
             wanted = _without_cancel_requested(context, leased)
-        context.executions.earlier.put_groups([one.released(after) for one in wanted])
+        groups_of(context.executions).put_groups([one.released(after) for one in wanted])
         make_ready(context, wanted)
         start_deadline.watch_again(context, groups.as_batch(wanted))
         return True
@@ -117,7 +120,7 @@ def _without_cancel_requested(context: ApplyContext, leased: Sequence[Group]) ->
             end_as_revoked(context, execution_key, execution_row)
         else:
             kept.append(execution_key)
-    return context.executions.earlier.segments(ranges_in(id_columns.unpack_ids(b"".join(kept))))
+    return groups_of(context.executions).segments(ranges_in(id_columns.unpack_ids(b"".join(kept))))
 
 
 def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
@@ -128,7 +131,7 @@ def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
             lane = context.catalog.profile(keys.pack_small_id(profile)).lane
             lanes.setdefault(lane, []).append(number)
     if segments:
-        context.ready_for(segments[0].suspicion).earlier.add(lanes)
+        lanes_of(context.ready_for(segments[0].suspicion)).add(lanes)
 
 
 def _store_results(
@@ -181,7 +184,7 @@ def _apply_report(
 
     Appends to `stale` the executions that the transition rejects, that have another token, or that do not exist.
     """
-    found = context.executions.earlier.gather(positions.ids)
+    found = groups_of(context.executions).gather(positions.ids)
     if groups.count(found) != len(positions.ids):
         known = set(_ids(found))
         stale += [number for number in positions.ids if number not in known]

@@ -13,9 +13,10 @@ from raftsched.store.earlier.columns import Segment
 from raftsched.store.earlier.executions import GroupWriter, IdRange
 from raftsched.store.earlier.groups import Group
 from raftsched.store.earlier.index_buffer import summary
+from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.writing import Events, Executions
+from raftsched.store.executions.writing import Events
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.writer import Writer
 
@@ -64,13 +65,16 @@ def _group_by_summary(segments: Iterable[Segment], *, any_times: bool) -> Iterab
     return found.values()
 
 
-class ExecutionsOfLevel3(Executions):
+class ExecutionsOfLevel3(MigratingExecutions):
     """Passes the writes of the rules that all levels share to `earlier`, which these levels' commands use directly."""
 
     def __init__(self, writer: Writer, events: Events) -> None:
         super().__init__(writer, events)
         assert isinstance(events, FeedOfLevel3)
         self.earlier.on_transition = events.groups
+
+    def fit_cache(self, backlog: int, newest: int) -> None:
+        """Does nothing, because these levels do not use the cache."""
 
     def get(self, execution_key: bytes) -> bytes | None:
         return self.earlier.get(execution_key)

@@ -14,8 +14,9 @@ from raftsched.state.commands.fail import check_fail
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier.acknowledge import apply_release
 from raftsched.state.earlier.failed_blocks import fail_block
+from raftsched.state.earlier.run_times import bounded
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times
+from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import id_columns, keys, rows
@@ -74,7 +75,7 @@ def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExe
         for execution_key, failure in of_block.items():
             leased_ms = rows.number_at(found[execution_key], rows.EXECUTION_LEASED_MS)
             ended = failures.Failure(
-                *run_times.bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
+                *bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
                 failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
                 permanent=failure.permanent,
                 classes=failure.error_classes,

@@ -13,6 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.run_times import bounded_column
 from raftsched.state.rules.executions import attempts, completions, failures, lease_blocks, run_times
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL
 from raftsched.state.rules.metrics import event_counters
@@ -22,6 +23,7 @@ from raftsched.store.earlier import columns, due_rows, groups
 from raftsched.store.earlier.columns import Segment
 from raftsched.store.earlier.executions import is_kept_in_columns
 from raftsched.store.earlier.groups import Group, RowGroup
+from raftsched.store.earlier.migration import groups_of
 from raftsched.store.executions import shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow
 from raftsched.store.executions.similar_texts import Texts
@@ -59,7 +61,7 @@ def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequen
     token = keys.pack_id(block.token)
     return [
         one
-        for stored in context.executions.earlier.gather(asked)
+        for stored in groups_of(context.executions).gather(asked)
         for one in (columns.within_chunks([stored]) if isinstance(stored, Segment) else stored.by_lease())
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
@@ -72,7 +74,7 @@ def _failed(
 ) -> Iterator[Group]:
     """Yields the executions in their state after the failure. Omits those that need failures.py."""
     leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
-    times = run_times.bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
+    times = bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
     if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
         return
     errors, policy = Texts(block.errors), _Policy(context, block)
@@ -162,7 +164,7 @@ def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str
     event_counters.attempts_ended(context, batch, outcome)
     worker = attempts.worker_of(context, batch.first("session"))
     _record_attempts(context, failed, AttemptRow(0, outcome, 0, 0, 0, worker, classes[0] if classes else "", ""))
-    context.executions.earlier.put_groups(failed, ended_by_ms=context.now_ms)
+    groups_of(context.executions).put_groups(failed, ended_by_ms=context.now_ms)
     due_rows.put_retries(context.writer, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
     dead = groups.segments([one for one in failed if one.status == ExecutionState.DEAD_LETTER])
     for one in dead:

@@ -24,6 +24,7 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import due_order
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
+from raftsched.state.earlier.scheduler.migration import lanes_of
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
@@ -34,7 +35,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.due_rows import Taken
-from raftsched.store.jobs import job_table
+from raftsched.store.earlier.migration import groups_of
 from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
@@ -382,11 +383,11 @@ def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch:
 def _write(context: ApplyContext, batch: Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
-        context.executions.earlier.put_groups(batch.executions, are_new=True)
+        groups_of(context.executions).put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
-        context.ready.earlier.add_new(batch.executions[0].ids[0], batch.lanes)
+        lanes_of(context.ready).add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.packed_jobs:
-        job_table.put_heads(writer, batch.packed_jobs, batch.job_values)
+        context.job_writer.put_heads(writer, batch.packed_jobs, batch.job_values)
         track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.SORTED_DUE_ROWS and due_jobs != sorted(due_jobs):

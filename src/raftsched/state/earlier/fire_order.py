@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from operator import itemgetter
 
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.earlier.scheduler.migration import lanes_of
 from raftsched.state.earlier.scheduler.selection import priority_of
 from raftsched.store.queues import lane_keys
 
@@ -45,7 +46,7 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
         return positions if len(distinct) == 1 else _positions_sorted_by(lanes)
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
-        waiting = enumerate(context.ready.earlier.counts(region), number * _REGION)
+        waiting = enumerate(lanes_of(context.ready).counts(region), number * _REGION)
         next_places.update(zip(region, [rank + count * _ROUND for rank, count in waiting], strict=True))
     places = []
     for lane in lanes:
@@ -70,6 +71,6 @@ def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence
     for label, region in grouped(
         [lane[: lane_keys.PRIORITY_PREFIX_BYTES] + lane[lane_keys.LANE_HANDLER] for lane in lanes], lanes
     ):
-        last = context.ready.earlier.last_tenant(label[: lane_keys.PRIORITY_PREFIX_BYTES]) if len(region) > 1 else b""
+        last = lanes_of(context.ready).last_tenant(label[: lane_keys.PRIORITY_PREFIX_BYTES]) if len(region) > 1 else b""
         served = bisect_right(region, last, key=itemgetter(lane_keys.LANE_TENANT))
         yield [*region[served:], *region[:served]]

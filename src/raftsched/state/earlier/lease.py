@@ -1,23 +1,29 @@
 """Applies Lease as cluster levels 1 to 3 do, on segments and row groups. commands/lease.py has the rules."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.granting import grant
+from raftsched.state.commands.granting import results_of
 from raftsched.state.commands.lease import Check, asked_queues, checks_for, measure, nothing, sources
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.scheduler.migration import lanes_of
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.results import Leased
 from raftsched.state.rules.executions import notes
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import id_columns
+from raftsched.state.scheduler.queue_meters import Flow
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.earlier import groups
 from raftsched.store.earlier.groups import Group
+from raftsched.store.earlier.migration import groups_of
+from raftsched.store.executions.batch import ExecutionBatch
 
+_MAX_EXECUTIONS = 2_000
 _PENDING = int(ExecutionState.PENDING)
 _LEASED = LEASE[_PENDING]
 
@@ -31,13 +37,12 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
         return nothing(context, command.session)
     asked = asked_queues(context, command)
     budget = Budget(context.writer)
-    context.executions.earlier.begin_lease()
+    groups_of(context.executions).begin_lease()
     taken: list[Group] = []
     for ready, max_size in sources(context, command.session):
+        limit = min(command.limit, max_size if ready.suspicion else _MAX_EXECUTIONS)
         while not taken and not budget.is_spent:
-            found = _take(
-                context, command, context.ready_for(ready.suspicion).earlier, asked, min(command.limit, max_size)
-            )
+            found = _take(context, command, lanes_of(context.ready_for(ready.suspicion)), asked, limit)
             if not found:
                 break
             # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
@@ -47,11 +52,28 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     if not taken:
         return nothing(context, command.session)
     lease = id_columns.pack_ids((command.session, context.token, context.now_ms)) + _LEASED
-    context.executions.earlier.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
+    groups_of(context.executions).put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
     batch = groups.as_batch(taken)
     block = NewLeaseBlock(command.session, context.token, slice(len(batch)))
-    granted = grant(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))
+    _add_lease_block(context, command.session, batch)
+    granted = results_of(context, batch, [block], notes.progress_of(context, batch.ids.tolist()))
     return granted[0] if granted else nothing(context, command.session)
+
+
+def _add_lease_block(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
+    """Like `lease_blocks.add`, but lists and charges the profiles in order of first appearance."""
+    writer, tables, now_ms = context.writer, context.tables, context.now_ms
+    columns, counts = context.catalog.columns(leased["profile"]), Counter(leased["profile"].tolist())
+    timeouts_ms = tuple(sorted({traits.run_timeout_ms for traits in columns.counts} - {0}))
+    row = rows.LeaseRow(now_ms, timeouts_ms, arrays.pack(leased.ids), counts)
+    writer.put(tables.leases, keys.lease(session, context.token), row.pack())
+    for timeout_ms in timeouts_ms:
+        key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, context.token)
+        writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
+    context.suspects.count_leased(session, leased.first("suspicion"), len(leased))
+    context.state.leased += len(leased)
+    context.queues.count_block(Flow.LEASED, columns.counts)
+    context.limits.acquire_by_profile(columns, counts, now_ms)
 
 
 def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
@@ -80,7 +102,7 @@ def _take(
 
 
 def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
-    found = list(context.executions.earlier.gather(selected, to_lease=True))
+    found = list(groups_of(context.executions).gather(selected, to_lease=True))
     if groups.count(found) != len(selected):
         raise ImpossibleState("an execution is in the ready queue though it does not exist")
     if any(one.status != _PENDING for one in found):

@@ -197,7 +197,7 @@ class Catalog(ProfileCache):
                 return
             end = (
                 lane_keys.LANE_BYTES
-                if level_of(self._writer) >= levels.NAMESPACE_LANES
+                if level_of(self._writer) >= levels.SHARED_WITHIN_TENANT
                 else lane_keys.TENANT_QUEUE_BYTES
             )
             if known != (lane := self.by_id([number])[0].lane[lane_keys.QUEUE_BYTES : end]):

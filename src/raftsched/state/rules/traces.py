@@ -6,7 +6,6 @@ one-off's first execution. Other executions get it as a span link.
 
 from collections.abc import Mapping, Sequence
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import keys, rows
 from raftsched.store.cursors import find_among
@@ -24,7 +23,7 @@ def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes], own: Seq
     if any(own):
         traced = {kind + key: trace.encode() for key, trace in zip(new_keys, own, strict=True) if trace}
         context.writer.put_many(context.tables.traces, [*traced], [*traced.values()])
-    elif context.trace and context.level >= levels.TRACES:
+    elif context.trace:
         context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
 
 

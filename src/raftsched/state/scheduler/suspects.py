@@ -6,7 +6,6 @@ suspicion has a separate ready queue, and one lease contains executions of one s
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import ALONE, group_size, is_suspect
@@ -24,10 +23,8 @@ RENEWED_WITHIN_MS = 1_000
 # is not reserved while it has a lease older than this: that lease may never end, and the queue would stand still.
 LONG_RUN_MS = 60_000
 
-Ready = TypeVar("Ready", bound=ReadyQueue)
 
-
-class Suspects(Generic[Ready]):
+class Suspects:
     """The ready queues of suspects, and the number of suspects that each session has leased.
 
     Commands change it on the core thread. The object is falsy while there is no suspect, so that an ordinary lease
@@ -39,7 +36,7 @@ class Suspects(Generic[Ready]):
     def __init__(
         self,
         writer: Writer,
-        new_ready: Callable[[int], Ready],
+        new_ready: Callable[[int], ReadyQueue],
         queues: Queues,
         sessions: Mapping[int, rows.SessionRow],
         executions: Executions,
@@ -49,7 +46,7 @@ class Suspects(Generic[Ready]):
         self._worker_groups = queues.worker_groups
         self._sessions = sessions
         # The ready queues by suspicion. Each is created on demand, and `trim` drops it once it is empty.
-        self._ready: dict[int, Ready] = {}
+        self._ready: dict[int, ReadyQueue] = {}
         # By session and suspicion: the number of leased suspects. Holds no zeros and no empty dicts.
         self._leased: dict[int, dict[int, int]] = {}
         for key, _ in writer.cursor(writer.tables.suspects):
@@ -68,13 +65,13 @@ class Suspects(Generic[Ready]):
         """Drops the ready queues that are empty. Call it only between entries."""
         self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
 
-    def ready(self, suspicion: int) -> Ready:
+    def ready(self, suspicion: int) -> ReadyQueue:
         """Returns the ready queue of one suspicion, which is created if necessary."""
         if suspicion not in self._ready:
             self._ready[suspicion] = self._new_ready(suspicion)
         return self._ready[suspicion]
 
-    def all_ready(self) -> list[Ready]:
+    def all_ready(self) -> list[ReadyQueue]:
         """Returns the ready queues in order of suspicion."""
         return [self._ready[suspicion] for suspicion in sorted(self._ready)]
 
@@ -86,7 +83,7 @@ class Suspects(Generic[Ready]):
                 counts[queue] = counts.get(queue, 0) + count
         return counts
 
-    def ready_queues(self) -> list[Ready]:
+    def ready_queues(self) -> list[ReadyQueue]:
         """Returns the ready queue of each suspicion. Thread-safe."""
         return list(self._ready.values())
 
@@ -134,7 +131,7 @@ class Suspects(Generic[Ready]):
         """Whether the session has leased a suspect that must run alone."""
         return ALONE in self._leased.get(session, ())
 
-    def offers(self, session: int, now_ms: int) -> Iterator[tuple[Ready, int]]:
+    def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyQueue, int]]:
         """Yields each ready queue that an open session may lease from, with the most executions that it may take.
 
         A suspect that must run alone comes first, because a worker is rarely empty and the chance must be used. The

@@ -17,7 +17,6 @@ from typing import Protocol
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
-from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.executions import blocks
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
@@ -51,21 +50,20 @@ class Executions(ExecutionReader):
     else.
     """
 
-    earlier_type = GroupWriter
-
     def __init__(self, writer: Writer, events: Events) -> None:
-        self._reads = self._writer = writer
+        super().__init__(writer)
+        self._writer = writer
         self._events = events
         self._pointers: Pointers = Pointers(writer)
         self._index = execution_index.IndexBuffer(writer)
         self.cache = ExecutionCache()
-        self.earlier: GroupWriter = self.earlier_type(writer)
-        # No execution with a higher id is in a form of levels 1 to 3.
-        self._newest_earlier = self.earlier.newest_until(keys.MAX_ID)
         # The staged rows of new and of stored executions, by key. No key is in both, and both are empty between
         # commands.
         self._added: dict[bytes, bytes] = {}
         self._changed: dict[bytes, bytes] = {}
+
+    def fit_cache(self, backlog: int, newest: int) -> None:
+        self.cache.fit(backlog, newest)
 
     # --- reading ---
 
@@ -149,9 +147,6 @@ class Executions(ExecutionReader):
         self._pointers.create(batch.ids, self._append_blocks(batch, results))
 
     def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
-        if self._newest_earlier and (earlier := self._remove_earlier(batch.ids)):
-            # This is the whole migration to level 4: an execution moves into an execution block when it next changes.
-            self._create(earlier, ())
         self._pointers.change(batch.ids, self._append_blocks(batch, results))
         if self._pointers.needs_checkpoint:
             self.checkpoint()
@@ -168,11 +163,6 @@ class Executions(ExecutionReader):
         self.cache.put(batch)
         self._index.note(batch)
         return pointers
-
-    def _remove_earlier(self, ids: Ints) -> ExecutionBatch:
-        """Removes and returns those of the executions that are in a form of levels 1 to 3."""
-        ids = ids[ids <= self._newest_earlier]
-        return self.earlier.remove(ids[self._pointers.in_pages(ids) == 0]) if len(ids) else ExecutionBatch.joined(())
 
     def index_range(self, first: int, count: int) -> int:
         """Adds the executions with these ids to the index. Returns the cost, in rows."""
@@ -192,7 +182,6 @@ class Executions(ExecutionReader):
     def _remove(self, execution_keys: Sequence[bytes]) -> None:
         self.flush()
         ids = arrays.unpack(b"".join(execution_keys))
-        self._remove_earlier(ids)
         dropped = self._pointers.delete(ids)
         self._unreference(dropped[dropped != 0])
         self.cache.forget(ids)

@@ -14,12 +14,12 @@ a zero byte, as every time does, whereas a whole row begins with a state, which 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
+from typing import Protocol
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
-from raftsched.store.environment import Reader, Reads, View, level_of
+from raftsched.store.environment import Reader, Reads, View
 from raftsched.store.writer import Writer
 
 # Four full pages fill an LMDB page of 4 KiB. The number divides 256, so an id's last byte identifies it in its page.
@@ -32,6 +32,14 @@ _BLANK_HEAD = bytes(HEAD_BYTES)
 _ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
 # By a page's length: the format that splits it into heads.
 _HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
+
+
+class JobWriter(Protocol):
+    """The two writes that choose a job's stored form. This module implements them; commands use the context's."""
+
+    def append(self, writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None: ...
+
+    def put_heads(self, writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None: ...
 
 
 def get(reader: Reader, packed_job: bytes) -> bytes | None:
@@ -114,9 +122,6 @@ def _heads_from(reads: Reads, packed_job: bytes, *, backwards: bool) -> Iterator
 def append(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Stores one or more new jobs, whose ids must be consecutive and above all others."""
     tables = writer.tables
-    if level_of(writer) < levels.JOB_HEADS:
-        writer.put_many(tables.jobs, packed_jobs, job_rows, append=True)
-        return
     writer.put_many(tables.jobs, packed_jobs, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
     entries = bytearray(b"\0" + b"\0".join([job_row[:HEAD_BYTES] for job_row in job_rows]))
     entries[::ENTRY_BYTES] = b"".join(packed_jobs)[keys.ID_BYTES - 1 :: keys.ID_BYTES]
@@ -142,9 +147,6 @@ def put(writer: Writer, packed_job: bytes, job_row: bytes) -> None:
 
 def put_heads(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Replaces the rows of existing jobs whose definitions have not changed."""
-    if level_of(writer) < levels.JOB_HEADS:
-        writer.put_many(writer.tables.jobs, packed_jobs, job_rows)
-        return
     for page_key, jobs in groupby(zip(packed_jobs, job_rows, strict=True), lambda job: _page_key(job[0])):
         _put_in_page(writer, page_key, jobs)
 

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import Acknowledged, CancelNeedsWorker, ExecutionCancelled, Leased, LeaseEnded
 from raftsched.store import rows
 from raftsched.v1 import worker_pb2

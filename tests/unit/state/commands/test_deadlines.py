@@ -3,7 +3,7 @@ import pytest
 from raftsched.client.worker.ack_buffer import _MAX_LINGER_S
 from raftsched.dispatch.rounds import LONGEST_WAIT_S
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, START_MS, SUCCEEDED, Node
@@ -58,7 +58,7 @@ def test_outcomes_that_were_batched_past_the_run_timeout_still_count(node: Node)
 
 
 def test_a_deferred_run_timeout_gets_no_second_grace_period(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.commands.deadlines.RECHECK_MS", 123)
+    monkeypatch.setattr("raftsched.state.commands.run_timeouts.RECHECK_MS", 123)
     node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
     node.advance(30_000 + REPORT_GRACE_MS)
     node.tick()

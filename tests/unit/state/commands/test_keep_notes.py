@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.worker_messages import lease_message, note_commands
 from raftsched.internal.v1.command_pb2 import CloseSession, DeleteJob, KeepNotes, RetryNow
 from raftsched.model import levels, limits
@@ -44,7 +45,7 @@ def test_a_lease_carries_at_most_8_mib_of_progress(node: Node) -> None:
     first = node.lease(session, 2_500)
     report = ProgressReport(value=b"1" * limits.PROGRESS_MAX_BYTES, sequence=1)
     notes = [Note(token=first.token, execution_id=one, progress=report) for one in first.executions[100:]]
-    for command, _ in note_commands(notes, "notes", levels.LEVEL_4):
+    for command, _ in note_commands(notes, "notes"):
         node.do(command.keep_notes)
     node.release(first.token, first.executions)
     leases = [node.lease(session, 2_500), node.lease(session, 2_500)]
@@ -91,13 +92,13 @@ def test_notes_are_bounded_and_removed_with_their_execution(node: Node, deletes:
 
 def test_a_node_cuts_texts_refuses_large_values_and_drops_notes_below_level_3(node: Node) -> None:
     long = [Note(output="é" * 9_000 + "end", progress={"message": "m" * 600}) for _ in range(201)]
-    assert note_commands(long, "ack.notes", levels.LEVEL_2) == []
-    commands = note_commands(long, "ack.notes", levels.LEVEL_3)
+    assert REPORTS[levels.LEVEL_2].note_commands(long, "ack.notes") == []
+    commands = note_commands(long, "ack.notes")
     assert [count for _, count in commands] == [200, 1]
     node.want(Acknowledged, commands[1][0].keep_notes)
     assert commands[1][0].keep_notes.notes[0].output.endswith("éend")
     large = Note(progress={"value": bytes(limits.PROGRESS_MAX_BYTES + 1)})
     with pytest.raises(ProtocolViolation) as refusal:
-        note_commands([large], "ack.notes", levels.LEVEL_3)
+        note_commands([large], "ack.notes")
     assert refusal.value.field == "ack.notes[0].progress.value"
     node.refused(InvalidField, KeepNotes(notes=[Note(progress={"total": float("nan")})]))

@@ -13,7 +13,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state import machine
 from raftsched.state.commands import lease
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import Acknowledged, Leased, LeasedMany, SessionOpened
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys

@@ -42,7 +42,7 @@ def test_other_executions_that_failed_together_keep_waiting(node: Node) -> None:
     session = node.open_session(ttl_ms=2 * HOUR_MS)
     leased = node.run(session, 5, **SLOW)
     failures = [worker_pb2.Failure(token=leased.token, execution_id=one, error="no") for one in leased.executions]
-    ((command, _),) = fail_commands(worker_pb2.Fail(failures=failures), levels.HIGHEST)
+    ((command, _),) = fail_commands(worker_pb2.Fail(failures=failures))
     node.do(command.fail)
     assert retry(node, job=3) == [3]
     assert list(node.lease(session).executions) == [3]

@@ -13,8 +13,8 @@ from raftsched.dispatch.tick_loop import TickLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import DAY_MS, HOUR_MS, YEAR_MS
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
 from raftsched.state.commands.rewind import history
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.results import JobsCreated, KeyClaimed, Rejected

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.rules.executions.readiness import MIGRATED_AT_ONCE
+from raftsched.state.commands.set_level import MIGRATED_AT_ONCE
 from tests.unit.state.support.machines import Node
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.dispatch.worker_messages import fail_commands
+from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
@@ -56,7 +56,7 @@ def report(node: Node, rng: random.Random, leases: list[Lease]) -> set[int]:
         for one in ids[:-1]:
             times_ms = {"started_ms": started_ms, "ended_ms": ended_ms}
             fail.failures.add(token=token, execution_id=one, error=f"no {one} ✗\n  in send", **times_ms, **kind)
-    failing = [command for command, _ in fail_commands(fail, levels.LEVEL_3)] if fail.failures else []
+    failing = [command for command, _ in REPORTS[levels.LEVEL_3].fail_commands(fail)] if fail.failures else []
     others = command_pb2.Started(blocks=blocks, started_ms=started_ms), command_pb2.Release(blocks=blocks[:1]), ack
     commands = rng.choice([failing, failing, *[[one] for one in others]])
     return {one for command in commands for one in node.want(Acknowledged, command).stale}

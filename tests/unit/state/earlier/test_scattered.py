@@ -87,13 +87,13 @@ def test_level_2_gives_the_same_history_whenever_the_level_rises(
         assert history(earlier) == history(drained)
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-def test_the_code_of_earlier_levels_runs_only_until_the_rise_to_level_4(tmp_path: Path, level: int) -> None:
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.HIGHEST])
+def test_the_code_of_earlier_levels_does_not_run_at_the_highest_level(tmp_path: Path, level: int) -> None:
     node = Node(tmp_path, level=levels.LEVEL_1)
     with closing(node.machine):
         node.batch(*[command_pb2.SetLevel(level=following) for following in range(levels.LEVEL_2, level + 1)])
         called = {name for name in modules_called_by(lambda: drain(node)) if name.startswith("raftsched.state.earlier")}
-        # At level 4, these two only find that no backlog is left to move.
+        # These two only find that no backlog is left to move.
         called -= {"raftsched.state.earlier.scheduler.migration", "raftsched.state.earlier.scheduler.ready"}
         assert bool(called) == (level < levels.LEVEL_4), called
 

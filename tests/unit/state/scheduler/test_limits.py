@@ -11,7 +11,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import Leased, LimitStored
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.scheduler.ring import Ring

@@ -9,9 +9,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.state.commands import set_level
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import Leased
-from raftsched.state.rules.executions import readiness
 from raftsched.state.scheduler import blocks, ring, tenant_queues
 from raftsched.store import keys, rows
 from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY
@@ -205,7 +205,7 @@ def test_a_block_shrinks_to_what_still_waits_and_nothing_outlasts_it(node: Node)
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_1, levels.LEVEL_3])
 def test_a_backlog_is_served_while_it_migrates(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "MIGRATED_AT_ONCE", 7)
+    monkeypatch.setattr(set_level, "MIGRATED_AT_ONCE", 7)
     node.create(3, handler="crashes")
     node.fire()
     if node.first_level > levels.LEVEL_1:

@@ -6,15 +6,17 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.earlier.components import components_at
 from raftsched.store import arrays, keys, rows
 from raftsched.store.content import content_hash
+from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.executions import blocks, cache, pointers
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.executions.writing import Executions
 from raftsched.store.writer import Writer
 
 TABLES = ("execution_blocks", "block_references", "execution_pointers", "pointer_log", "execution_index", "executions")
@@ -42,7 +44,7 @@ class Kept:
     def restart(self) -> None:
         self.store.commit()
         self.store.abort()
-        self.executions = Executions(self.writer, NoEvents())
+        self.executions = components_at(levels.HIGHEST, self.writer).executions(self.writer, NoEvents())
 
     def batch(self, ids: list[int], status: ExecutionState) -> ExecutionBatch:
         """Makes up new rows for these executions, and expects them from now on."""
@@ -130,7 +132,7 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
     """Makes generated changes to a store of level 3, then deletes all. Returns the digest and a content hash."""
     kept, own_rng = Kept(directory, seed), random.Random(restart_share)
     earlier = kept.new(300)
-    kept.executions.earlier.put_many(earlier.execution_keys(), earlier.rows())
+    GroupWriter(kept.writer).put_many(earlier.execution_keys(), earlier.rows())
     kept.restart()
     for _ in range(40):
         kept.step()

@@ -6,28 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.earlier import whole_jobs
 from raftsched.store.environment import Store
-from raftsched.store.formats import format_of_level
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.job_heads import JobHeads, profiles_of
-from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
 
 @pytest.fixture
 def writer(tmp_path: Path) -> Iterator[Writer]:
     store = Store(tmp_path, map_size=1 << 28, durable=False)
-    made = Writer(store)
-    set_level(made, levels.LEVEL_4)
-    yield made
+    yield Writer(store)
     store.close()
-
-
-def set_level(writer: Writer, level: int) -> None:
-    writer.put(writer.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(level)))
 
 
 def any_row(chance: random.Random) -> bytes:
@@ -35,10 +27,10 @@ def any_row(chance: random.Random) -> bytes:
     return rows.JOB.pack(chance.randint(1, 9), *(chance.getrandbits(32) for _ in range(7)), len(name)) + name
 
 
-def append(writer: Writer, first: int, count: int) -> dict[bytes, bytes]:
+def append(writer: Writer, first: int, count: int, form: job_table.JobWriter = job_table) -> dict[bytes, bytes]:
     chance = random.Random(first)
     new = {packed_job: any_row(chance) for packed_job in id_columns.pack_id_range(first, count)}
-    job_table.append(writer, list(new), list(new.values()))
+    form.append(writer, list(new), list(new.values()))
     return new
 
 
@@ -78,10 +70,8 @@ def check_reads(writer: Writer, model: dict[bytes, bytes], asked: list[bytes]) -
 @pytest.mark.parametrize("seed", range(5))
 def test_any_changes_match_a_dict_and_leave_nothing_behind(writer: Writer, seed: int) -> None:
     chance = random.Random(seed)
-    set_level(writer, levels.LEVEL_3)
-    model, following = append(writer, 1, 150), 151
+    model, following = append(writer, 1, 150, whole_jobs), 151
     check_reads(writer, model, id_columns.pack_id_range(140, 20))
-    set_level(writer, levels.LEVEL_4)
     for _ in range(60):
         model |= append(writer, following, count := chance.choice((1, 1, 1, 2, 32, 70)))
         following += count

@@ -3,6 +3,7 @@
 Below level 4, all executions are in the earlier queue. From level 4 on nothing enters it, and each Tick moves a bounded
 part of it. No queue waits for that: a lease first moves the executions that the earlier scheduler would have given it.
 The two schedulers may choose different lanes, so a lease also moves the executions that it would otherwise overtake.
+Once nothing is left to move, a plain ReadyQueue takes over.
 """
 
 from collections import Counter
@@ -47,13 +48,19 @@ class MigratingReadyQueue(ReadyQueue):
         self.by_queue = self.earlier.by_queue
 
     @property
-    def is_migrating(self) -> bool:
-        return self.earlier.has_any and self._stats.clock.level >= levels.READY_BLOCKS
+    def has_risen(self) -> bool:
+        return self._stats.clock.level >= levels.READY_BLOCKS
+
+    def as_plain(self) -> ReadyQueue:
+        """Returns a ReadyQueue that takes over this one's fields. Other threads can finish their reads of this one."""
+        plain = ReadyQueue(self._writer, self._catalog, self._stats, self._blocks, self._cursors, self.suspicion)
+        for name in vars(plain):
+            setattr(plain, name, getattr(self, name))
+        return plain
 
     def migrate(self, limit: int) -> None:
         """Moves up to `limit` executions."""
-        if self.is_migrating:
-            self._adopt(self.earlier.take_first_stored(limit))
+        self._adopt(self.earlier.take_first_stored(limit))
 
     def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet) -> Selection:
         if self.earlier.has_any:
@@ -91,8 +98,19 @@ class MigratingReadyQueue(ReadyQueue):
 
     # --- changes that go to one of the two, or to both ---
 
+    def add(self, ids: Ints, profiles: Ints, since_ms: int | None = None) -> None:
+        """Below level 4, the executions of each profile must have consecutive ids."""
+        if self.has_risen:
+            super().add(ids, profiles, since_ms)
+            return
+        counts, first, ranges = Counter(profiles.tolist()), ids.item(0), []
+        for profile, count in zip(self._catalog.by_id([*counts]), counts.values(), strict=True):
+            ranges.append((profile.lane, first, count))
+            first += count
+        self.earlier.add_ranges(ranges)
+
     def add_each(self, profiles: Mapping[int, Profile]) -> None:
-        if self._stats.clock.level >= levels.READY_BLOCKS:
+        if self.has_risen:
             super().add_each(profiles)
             return
         by_lane: dict[bytes, list[int]] = {}
@@ -155,3 +173,25 @@ class MigratingReadyQueue(ReadyQueue):
     def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
         names = list(queues)
         return chain(super().lane_counts(names), self.earlier.lane_counts(names))
+
+
+def unless_migrated(ready: ReadyQueue) -> ReadyQueue:
+    """Returns `ready`, or its plain successor if the earlier queue is empty and will stay so."""
+    if isinstance(ready, MigratingReadyQueue) and ready.has_risen and not ready.earlier.has_any:
+        return ready.as_plain()
+    return ready
+
+
+def migrating(queues: Iterable[ReadyQueue]) -> list[MigratingReadyQueue]:
+    """Returns the queues that have a backlog to move."""
+    return [one for one in queues if isinstance(one, MigratingReadyQueue) and one.has_risen and one.earlier.has_any]
+
+
+def earlier_lanes(queues: Iterable[ReadyQueue]) -> list[ReadyLanes]:
+    return [one.earlier for one in queues if isinstance(one, MigratingReadyQueue)]
+
+
+def lanes_of(ready: ReadyQueue) -> ReadyLanes:
+    """Returns the queue that the commands of levels 1 to 3 use."""
+    assert isinstance(ready, MigratingReadyQueue)
+    return ready.earlier

@@ -84,7 +84,6 @@ class ReadyLanes:
         self._table = writer.tables.suspects if suspicion else writer.tables.ready
         # The bytes before the lane in each key: the suspicion, or nothing in the main ready queue.
         self._head = bytes((suspicion,)) if suspicion else b""
-        self._meta = writer.tables.meta
         self._catalog = catalog
         self._queue_stats = queues
         self._worker_groups = queues.worker_groups
@@ -346,8 +345,7 @@ class ReadyLanes:
             if name in self._queues:
                 self._lanes.forget_queue(self._queues.pop(name))
 
-    def remove_cursor(self, prefix: bytes) -> None:
-        self._writer.delete(self._meta, meta_keys.meta_cursor(prefix))
+    def forget_cursor(self, prefix: bytes) -> None:
         self._cursors.pop(prefix, None)
 
     def limits_eased(self, slots: Sequence[int]) -> None:

@@ -13,7 +13,7 @@ from operator import lt
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.columns import JobColumns
@@ -127,7 +127,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
         raise InvalidField(f"must be 0–{MAX_DUE_MS - 1:,} ms since 1970", field=f"{field}.end_ms")
     if is_cron:
         ticks_ms = new.ticks_ms[:]
-        if not ticks_ms and not (new.has_ended and new.final and context.level >= levels.ENDED_SCHEDULES):
+        if not ticks_ms and not (new.has_ended and new.final):
             raise InvalidField("never fires", field=f"{field}.expression")
         check_ticks(ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)

@@ -17,7 +17,6 @@ from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
@@ -148,7 +147,7 @@ def write_jobs(
         job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
     packed_jobs = id_columns.pack_id_range(first, len(job_rows))
-    job_table.append(writer, packed_jobs, job_rows)
+    context.job_writer.append(writer, packed_jobs, job_rows)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, job_rows)
     context.due.put_jobs(*due_first, rows.DUE_FIRST)
     context.due.put_jobs(*due_tick, rows.DUE_TICK)
@@ -162,7 +161,7 @@ def write_jobs(
                 stored_counts.update_job(context, packed_job)
     if awaiting_ticks:
         writer.put_same(tables.awaiting_ticks, sorted(awaiting_ticks), b"")
-    if jobs.delayed and context.level >= levels.DELAYS:
+    if jobs.delayed:
         delayed = sorted(jobs.delayed)
         extra_keys = [keys.extra(packed_jobs[number], keys.EXTRA_DELAYED) for number in delayed]
         writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])

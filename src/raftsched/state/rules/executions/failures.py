@@ -308,8 +308,10 @@ def schedule_retry(
 
     The attempt ended without crashing its worker, so the execution is no longer a suspect.
     """
+    if context.level >= levels.CLAMPED_RUN_TIMES:
+        execution_row = run_times.before_backoff(context, execution_row)
     execution_row = rows.changed_execution(
-        run_times.before_backoff(context, execution_row),
+        execution_row,
         status=status,
         suspicion=suspicion.NONE,
         changed_ms=retry_ms,

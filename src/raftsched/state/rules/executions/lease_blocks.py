@@ -5,13 +5,11 @@ executions by profile (the interned job settings), so that the usage of concurre
 blocks alone.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
@@ -39,13 +37,8 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLease
         each = columns.each(lambda traits: traits.run_timeout_ms).tolist()
         timeouts = [sorted(set(each[block.part]) - {0}) for block in blocks]
     sizes = [len(leased.ids[block.part]) for block in blocks]
-    # Levels 1 to 3 lease one lease block at a time, and list its profiles in order of first appearance.
-    earlier = Counter(profiles.tolist()) if context.level < levels.EXECUTION_BLOCKS else None
-    if earlier:
-        packed = [rows.LeaseRow(now_ms, tuple(timeouts[0]), arrays.pack(leased.ids), earlier).pack()]
-    else:
-        positions = arrays.id_range(0, len(blocks)).repeat(sizes)
-        packed = lease_rows.pack_each(now_ms, timeouts, positions, leased.ids, profiles)
+    positions = arrays.id_range(0, len(blocks)).repeat(sizes)
+    packed = lease_rows.pack_each(now_ms, timeouts, positions, leased.ids, profiles)
     suspicion = leased.first("suspicion")
     for (session, token, _), size, row, timeouts_ms in zip(blocks, sizes, packed, timeouts, strict=True):
         writer.put(tables.leases, keys.lease(session, token), row)
@@ -55,10 +48,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLease
         context.suspects.count_leased(session, suspicion, size)
     context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
-    if earlier:
-        context.limits.acquire_by_profile(columns, earlier, now_ms)
-    else:
-        context.limits.acquire(columns, now_ms)
+    context.limits.acquire(columns, now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:

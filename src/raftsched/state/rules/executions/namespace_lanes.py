@@ -21,7 +21,7 @@ def move_some(context: ApplyContext, limit: int) -> None:
     """Moves up to `limit` ready executions to the lanes of their namespaces, preserving when each became ready."""
     if not context.catalog.moves_lanes:
         return
-    for ready in [one.earlier for one in context.ready_queues()]:
+    for ready in context.earlier_lanes():
         ready_ms = ready.take_without_namespace(limit)
         executions = sorted(ready_ms)
         execution_rows = context.executions.get_all([keys.pack_id(execution) for execution in executions])

@@ -1,15 +1,14 @@
 """Clamps the start and end times that a worker reports, so that its clock skew does not enter the stored history.
 
-From level 2 on, a recorded attempt lies between the time of its lease and the time of its report. If the reported times
-do not, start and end are shifted together. That preserves the duration that the worker measured, unless it is longer
-than that whole period.
+A recorded attempt lies between the time of its lease and the time of its report. If the reported times do not, start
+and end are shifted together. That preserves the duration that the worker measured, unless it is longer than that whole
+period.
 """
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import arrays, id_columns, rows
+from raftsched.store import rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 
@@ -18,22 +17,9 @@ from raftsched.store.executions.batch import ExecutionBatch
 _LATE_REPORT_MS = 30_000
 
 
-def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
-    """Returns the clamped start and end. A start of 0 means unknown, and stays 0."""
-    if context.level < levels.CLAMPED_RUN_TIMES:
-        return started_ms, ended_ms
-    now_ms = context.now_ms
-    # Just after a rewind of the clock, the time at which the execution was leased can be in the future. It then counts
-    # as now.
-    leased_ms = min(leased_ms, now_ms)
-    length_ms = min(max(0, ended_ms - started_ms), now_ms - leased_ms) if started_ms else 0
-    ended_ms = min(max(ended_ms, leased_ms + length_ms), now_ms)
-    return ended_ms - length_ms if started_ms else 0, ended_ms
-
-
 def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
     """Whether an attempt that ended at `ended_ms` is reported so late that `before_backoff` will shift it."""
-    return context.level >= levels.CLAMPED_RUN_TIMES and context.now_ms - ended_ms > _LATE_REPORT_MS
+    return context.now_ms - ended_ms > _LATE_REPORT_MS
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
@@ -57,10 +43,11 @@ def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
 
 
 def bounded_each(context: ApplyContext, leased_ms: Ints, started_ms: Ints, ended_ms: Ints) -> tuple[Ints, Ints]:
-    """Like `bounded`, for many attempts."""
+    """Returns the clamped starts and ends. A start of 0 means unknown, and stays 0."""
     now_ms = context.now_ms
     if not np.count_nonzero((started_ms < leased_ms) | (ended_ms < started_ms) | (now_ms < ended_ms)):
         return started_ms, ended_ms
+    # Just after a rewind of the clock, the time of a lease can be in the future. It then counts as now.
     leased_ms, is_known = np.minimum(leased_ms, now_ms), started_ms != 0
     length_ms = np.minimum(np.maximum(ended_ms - started_ms, 0), now_ms - leased_ms) * is_known
     ended_ms = np.minimum(np.maximum(ended_ms, leased_ms + length_ms), now_ms)
@@ -72,13 +59,3 @@ def before_backoffs(context: ApplyContext, failed: ExecutionBatch) -> ExecutionB
     if not is_reported_late(context, min(failed["ended_ms"].tolist())):
         return failed
     return ExecutionBatch.of_rows(failed.execution_keys(), [before_backoff(context, row) for row in failed.rows()])
-
-
-def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:
-    """Applies `bounded` to a packed column of (start, end) pairs, as the segments of levels 1 to 3 store them."""
-    if context.level < levels.CLAMPED_RUN_TIMES:
-        return column
-    started_ms, ended_ms = arrays.unpack(column).reshape(-1, 2).T
-    return id_columns.interleave(
-        *map(arrays.pack, bounded_each(context, arrays.ints([leased_ms]), started_ms, ended_ms))
-    )

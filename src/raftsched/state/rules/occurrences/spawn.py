@@ -6,7 +6,6 @@ the overlap policy; `overlap.start` does. `spawn_downstreams` is the fast path f
 
 from collections.abc import Iterable, Sequence
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.executions.transitions import status
@@ -71,9 +70,8 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
         return ()
     now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
     packed_jobs: list[bytes] = []
-    job_rows, execution_rows, index_keys, ranges = [], [], [], []
+    job_rows, execution_rows, index_keys = [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
-        ranges.append((context.catalog.profile(profile).lane, first + len(packed_jobs), len(alike)))
         execution_keys = id_columns.pack_id_range(first + len(packed_jobs), len(alike))
         for execution_key, (packed_job, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
             if tick_ms:
@@ -91,10 +89,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
     context.state.executions += len(met)
     batch = ExecutionBatch.of_rows(id_columns.pack_id_range(first, len(met)), execution_rows)
     context.executions.append(batch)
-    job_table.put_heads(context.writer, packed_jobs, job_rows)
+    context.job_writer.put_heads(context.writer, packed_jobs, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
-    if context.level >= levels.READY_BLOCKS:
-        context.ready.add(batch.ids, batch["profile"])
-    else:
-        context.ready.earlier.add_ranges(ranges)
+    context.ready.add(batch.ids, batch["profile"])
     return zip(packed_jobs, range(first, first + len(met)), strict=True)

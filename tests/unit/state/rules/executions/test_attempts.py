@@ -1,7 +1,7 @@
 """The records of an execution's attempts."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.store import keys
 from raftsched.store.executions import attempt_rows

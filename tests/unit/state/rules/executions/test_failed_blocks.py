@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.dispatch.worker_messages import fail_commands
+from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
@@ -54,7 +54,9 @@ def report(node: Node, token: int, executions: Sequence[int], **kind: Any) -> wo
 
 def send(node: Node, message: worker_pb2.Fail, level: int = levels.LEVEL_2) -> list[int]:
     """Applies a worker's Fail message, and returns the stale executions. At level 1 it uses the reference path."""
-    return sorted(one for command, _ in fail_commands(message, level) for one in node.want(Acknowledged, command).stale)
+    return sorted(
+        one for command, _ in REPORTS[level].fail_commands(message) for one in node.want(Acknowledged, command).stale
+    )
 
 
 def visible(node: Node) -> list[object]:
@@ -146,7 +148,7 @@ def test_unrelated_errors_get_separate_rows(node: Node) -> None:
 )
 def test_a_malformed_block_changes_nothing(node: Node, field: str, value: object) -> None:
     leased = node.run(node.open_session(), 2)
-    ((command, _),) = fail_commands(report(node, leased.token, leased.executions), levels.LEVEL_2)
+    ((command, _),) = REPORTS[levels.LEVEL_2].fail_commands(report(node, leased.token, leased.executions))
     setattr(command.fail.blocks[0], field, value)
     assert node.refused(InvalidField, command).field == f"blocks[0].{field}"
 

@@ -7,7 +7,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BACKOFF_MAX_MS, MAX_ATTEMPTS_MAX, MAX_LOST_LEASES
-from raftsched.state.commands.deadlines import REPORT_GRACE_MS
+from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
 from raftsched.state.results import Acknowledged
 from raftsched.store import keys
 from raftsched.v1 import job_pb2

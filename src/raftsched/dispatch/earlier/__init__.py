@@ -1,0 +1,1 @@
+"""Proposes commands in the forms that earlier cluster levels understand: `rounds` and `reports`."""

@@ -1,0 +1,60 @@
+"""Plans rounds for the levels that lack CreateMany, LeaseMany or NameHandlers."""
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from raftsched.dispatch.lease_planner import COMMANDS_AT_ONCE, Group, LeasePlanner, Stream
+from raftsched.dispatch.ports import Proposal
+from raftsched.dispatch.rounds import TIMEOUT_S, Rounds
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+
+
+def use_level(rounds: Rounds, level: int) -> None:
+    """Gives the rounds and their planner the behaviour of a level.
+
+    The objects change their class, because open streams and commands in flight refer to them. The subclasses must
+    therefore add no fields.
+    """
+    rounds.__class__ = Rounds if level >= levels.CREATE_MANY else _RoundsOfLevel4
+    plan_for_level(rounds.planner, level)
+
+
+def plan_for_level(planner: LeasePlanner, level: int) -> None:
+    earlier = _PlannerOfLevel4 if level >= levels.HANDLER_ROUTING else _PlannerOfLevel1
+    planner.__class__ = LeasePlanner if level >= levels.LEASE_MANY else earlier
+    planner.review_now()
+
+
+class _RoundsOfLevel4(Rounds):
+    """Carries no creates, but still fires and leases their jobs."""
+
+    def add(self, proposal: Proposal, timeout_s: float = TIMEOUT_S) -> bool:
+        if proposal.command.HasField("create_many"):
+            self._expect(proposal)
+            return False
+        return super().add(proposal, timeout_s)
+
+
+class _PlannerOfLevel4(LeasePlanner):
+    """Proposes a Lease for each stream, which takes up to its whole limit before the next stream gets anything."""
+
+    _streams_at_once = COMMANDS_AT_ONCE
+
+    def _covered_by(self, _stream: Stream, limit: int) -> int:
+        return limit
+
+    def _commands(self, group: Group, shares: Mapping[Stream, int], _likely: int) -> Iterator[Proposal]:
+        queues = group.next_queues()
+        for one, limit in shares.items():
+            lease = command_pb2.Lease(
+                session=one.session, queues=queues, limit=limit, payload_bytes_limit=one.bytes_limit
+            )
+            yield Proposal(command_pb2.Command(lease=lease), limit, partial(self._deliver, group, [one], limit))
+
+
+class _PlannerOfLevel1(_PlannerOfLevel4):
+    """Registers no handlers."""
+
+    def _place(self, stream: Stream) -> None:
+        self._join_group(stream, self._machine.handlers_of(stream.session))

@@ -1,0 +1,150 @@
+"""Says how each earlier level decodes and applies commands, as its differences from the level above it.
+
+An old release ignores the fields that it does not know. Such fields are therefore cleared when a command is decoded, so
+that today's function can apply the command without checking the level.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from raftsched.internal.v1.command_pb2 import Command, CreateJobs
+from raftsched.model import levels
+from raftsched.model.retention import RetentionSettings
+from raftsched.state.commands import (
+    retention,
+)
+from raftsched.state.commands.retry_now import apply_retry_now
+from raftsched.state.commands.table import APPLY, Apply
+from raftsched.state.context import ApplyContext
+from raftsched.state.earlier import acknowledge as earlier_acknowledge
+from raftsched.state.earlier import fail as earlier_fail
+from raftsched.state.earlier import lease as earlier_lease
+from raftsched.state.earlier import retention as earlier_retention
+from raftsched.state.earlier import retries as earlier_retries
+from raftsched.state.earlier.create_each import apply_create_each
+from raftsched.state.earlier.ensure import apply_ensure_at_level_2
+from raftsched.state.earlier.fire import apply_fire_at_level_3
+from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
+
+
+class Commands(NamedTuple):
+    """The commands of one level."""
+
+    decode: Callable[[bytes], Command]
+    functions: dict[str, Apply]
+    reclaim_is_due: Callable[[ApplyContext, RetentionSettings, int], bool]
+
+
+# Each of these holds at its level and at all lower ones, unless a lower level names the command again.
+UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
+    # A node of 0.4.0 may have proposed a CreateEach that is applied only after the level has risen.
+    levels.LEVEL_5: {"create_each": apply_create_each},
+    levels.LEVEL_4: {
+        "lease_many": None,
+        "create_many": None,
+        "declare_tasks": None,
+    },
+    levels.LEVEL_3: {
+        "fire": apply_fire_at_level_3,
+        "lease": earlier_lease.apply_lease,
+        "release": earlier_acknowledge.apply_release,
+        "started": earlier_acknowledge.apply_started,
+        "ack": earlier_acknowledge.apply_ack,
+        "fail": earlier_fail.apply_fail,
+        "retry_now": partial(apply_retry_now, make_ready=earlier_retries.make_retries_ready),
+        "reclaim": earlier_retention.apply_reclaim,
+        "intern_profiles": None,
+        "spawn_children": None,
+        "check_wait": None,
+        "cancel_children": None,
+        "cancel_jobs_by_key": None,
+        "signal_job": None,
+        "restrict_session": None,
+    },
+    levels.LEVEL_2: {
+        "fire": apply_fire_at_level_2,
+        "ensure": apply_ensure_at_level_2,
+        "retry_now": None,
+        "keep_notes": None,
+        "suppress_jobs": None,
+        "record_timings": None,
+        "put_grant": None,
+        "revoke_grant": None,
+        "set_access_mode": None,
+    },
+    levels.LEVEL_1: {
+        "fire": apply_fire_at_level_1,
+        "announce_member": None,
+        "create_bulk_action": None,
+        "cancel_bulk_action": None,
+        "bulk_slice": None,
+        "note_transfer": None,
+        "change_workflow": None,
+        "trigger_workflow": None,
+        "ensure": None,
+        "change_keys": None,
+        "name_handlers": None,
+        "pause_queue": None,
+        "resume_queue": None,
+        "put_alert_rule": None,
+        "delete_alert_rule": None,
+        "put_alert_channel": None,
+        "delete_alert_channel": None,
+        "test_alert_channel": None,
+        "report_alerts": None,
+        "record_delivery": None,
+        "relay_cancel": None,
+        "sweep": None,
+    },
+}
+
+
+def commands_at(level: int) -> Commands:
+    functions: dict[str, Apply | None] = dict(APPLY)
+    for last, differences in UP_TO_LEVEL.items():
+        if level <= last:
+            functions |= differences
+    return Commands(
+        Command.FromString if level == levels.HIGHEST else partial(_decode, level),
+        {name: function for name, function in functions.items() if function is not None},
+        retention.is_due if level >= levels.EXPIRY_INDEX else earlier_retention.is_due,
+    )
+
+
+def _decode(level: int, data: bytes) -> Command:
+    command = Command.FromString(data)
+    if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
+        command.tick.grace_ms = 0
+    for started in command.started.blocks if level < levels.START_TIME_PER_LEASE else ():
+        started.started_ms = 0
+    for completed in command.ack.blocks if level < levels.RESULT_ENCODINGS else ():
+        completed.result_encodings = b""
+    if level < levels.NAMESPACE_SESSIONS:
+        command.session = 0
+    if level < levels.AUDIT_TRAIL:
+        command.audit.action = ""
+    if level < levels.PINNED_NAMES:
+        command.ClearField("naming")
+    if level < levels.TRACES:
+        command.trace = ""
+    if level < levels.ENDED_SCHEDULES:
+        updates = command.update_job, *command.ensure.updates
+        for create in (
+            command.create_jobs,
+            command.create_each.create,
+            command.ensure.create,
+            *(one.settings for one in updates),
+        ):
+            _clear_later_fields(level, create)
+    return command
+
+
+def _clear_later_fields(level: int, create: CreateJobs) -> None:
+    """Writes only to fields that are set, because a write to an absent message would change the command's operation."""
+    for schedule in create.schedules:
+        schedule.has_ended = False
+    if level < levels.DELAYS and create.delayed:
+        create.ClearField("delayed")
+    if level < levels.PACKED_CREATES and create.HasField("packed"):
+        create.ClearField("packed")

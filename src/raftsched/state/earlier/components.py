@@ -1,0 +1,52 @@
+"""Chooses the classes with which the ApplyContext of each level writes to the store."""
+
+import hashlib
+from collections.abc import Callable
+from typing import NamedTuple
+
+import xxhash
+
+from raftsched.model import levels
+from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
+from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
+from raftsched.state.earlier.interning import WholeProfileInterner
+from raftsched.state.earlier.names import NameWriterOfLevel1
+from raftsched.state.memory.feed import Feed
+from raftsched.state.memory.interning import Interner
+from raftsched.store.due.writing import DueIndex
+from raftsched.store.earlier import whole_jobs
+from raftsched.store.earlier.due_rows import DueIndexOfLevel3
+from raftsched.store.earlier.executions import GroupReader
+from raftsched.store.earlier.migration import MigratingExecutions
+from raftsched.store.executions.writing import Executions
+from raftsched.store.jobs import job_table
+from raftsched.store.jobs.names import NameWriter
+from raftsched.store.writer import Hash, Writer
+
+
+class Components(NamedTuple):
+    """The defaults are those of the highest level."""
+
+    executions: type[Executions] = Executions
+    feed: type[Feed] = Feed
+    names: type[NameWriter] = NameWriter
+    interner: type[Interner] = Interner
+    due: type[DueIndex] = DueIndex
+    job_writer: job_table.JobWriter = job_table
+    new_hash: Callable[[], Hash] = xxhash.xxh3_128
+
+
+_OF_LEVEL_3 = Components(
+    ExecutionsOfLevel3, FeedOfLevel3, NameWriter, WholeProfileInterner, DueIndexOfLevel3, whole_jobs, hashlib.sha256
+)
+_OF_LEVEL = {
+    levels.LEVEL_3: _OF_LEVEL_3,
+    levels.LEVEL_2: _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2),
+    levels.LEVEL_1: _OF_LEVEL_3._replace(executions=ExecutionsOfLevel1, feed=FeedOfLevel1, names=NameWriterOfLevel1),
+}
+
+
+def components_at(level: int, writer: Writer) -> Components:
+    if level in _OF_LEVEL:
+        return _OF_LEVEL[level]
+    return Components(MigratingExecutions) if GroupReader(writer).has_any else Components()
