@@ -28,7 +28,7 @@ def default_logs(release: Released) -> list[Log]:
     logs, seen = [], set()
     for log in release.golden_logs():
         function = re.split(r"[\[ ]", log.name)[0]
-        case = (re.sub(r"\d+", "", log.name), log.level) if release == PREVIOUS else ()
+        case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release == PREVIOUS else ()
         used = {(function, case, name) for name in log.tables}
         if used - seen or re.search("^tests/sim/|no_command_stops", function):
             logs.append(log)
