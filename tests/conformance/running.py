@@ -55,6 +55,8 @@ class Program:
 async def running(command: Sequence[str], nodes: Sequence[str], **variables: str) -> AsyncIterator[Program]:
     """Runs the program until the context exits. Then copies its log to stderr, which pytest shows after a failure."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
+    # Node.js would parse these certificates at every start, and the programs connect only to the tests' nodes.
+    environment.pop("NODE_EXTRA_CA_CERTS", None)
     environment |= {"RAFTSCHED_NODES": ", ".join(nodes), **variables}
     with tempfile.NamedTemporaryFile() as log:
         process = await asyncio.create_subprocess_exec(
