@@ -15,8 +15,8 @@ from tests.cluster.processes import now_ms
 from tests.waiting import sleep_while, until
 
 BUCKET = 3_000
-# The workers' 128 slots then need eleven seconds, which is longer than the three seconds to detect a fault.
-HANDLER_MS = 480
+# The workers' 128 slots then need sixteen seconds, which is much longer than the three seconds to detect a fault.
+HANDLER_MS = 680
 # Responses to workers are stalled for this long before the connections break, so that acks are in flight then.
 RESPONSES_STALLED_S = 0.4
 DISK_MEBIBYTES = 64
