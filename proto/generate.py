@@ -1,13 +1,20 @@
-"""Regenerates the gRPC stubs in src/ from the .proto files here: `python proto/generate.py [TARGET_DIR]`."""
+"""Regenerates the gRPC stubs, the SDK's enums and the shared errors in src/: `python proto/generate.py [TARGET_DIR]`.
+
+The sources are the .proto files and python.toml in this directory.
+"""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import sysconfig
 import tempfile
+import textwrap
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from google.protobuf import descriptor_pb2
 
@@ -19,6 +26,8 @@ COMPILER = "grpcio-tools==1.66.2"
 COMPILER_PYTHONS = ("3.13", "3.12", "3.11")
 # The plugin of mypy-protobuf that types the services. protoc types only the messages.
 TYPES_PLUGIN = Path(sysconfig.get_path("scripts")) / "protoc-gen-mypy_grpc"
+# The lines between the two markers in an errors.py.
+GENERATED_PART = re.compile(r"(?<=to the end marker!\n).*(?=^# End of the generated part)", re.DOTALL | re.MULTILINE)
 
 
 class NoCompiler(SystemExit):
@@ -26,7 +35,7 @@ class NoCompiler(SystemExit):
 
 
 def generate(target_dir: Path) -> None:
-    """Writes *_pb2.py and *_pb2_grpc.py, each with its .pyi, and *_pb2_comments.py, in packages below target_dir."""
+    """Writes every generated file, in packages below target_dir."""
     if not TYPES_PLUGIN.exists():
         raise SystemExit("mypy-protobuf is not installed; `tests/run --version` brings .venv up to date")
     python, version = compiler_python()
@@ -41,9 +50,13 @@ def generate(target_dir: Path) -> None:
         environment = os.environ | {"PYTHONPATH": str(_compiler_dir(version))}
         if subprocess.run(arguments, env=environment, check=False).returncode:
             raise SystemExit("protoc failed; its message is above")
-        for file in descriptor_pb2.FileDescriptorSet.FromString(described.read()).file:
-            if file.package == "raftsched.v1":
-                _write_comments(file, target_dir)
+        files = descriptor_pb2.FileDescriptorSet.FromString(described.read()).file
+    public = [file for file in files if file.package == "raftsched.v1"]
+    for file in public:
+        _write_comments(file, target_dir)
+    tables = tomllib.loads((PROTO_DIR / "python.toml").read_text(encoding="utf-8"))
+    _write_enums(public, target_dir, **tables["enums"])
+    _write_errors(tables["errors"], target_dir)
     # protoc writes a service file for each .proto, also for those that have no service.
     for path in target_dir.rglob("*_pb2_grpc.py"):
         if "def add_" not in path.read_text():
@@ -92,7 +105,7 @@ def _write_comments(file: descriptor_pb2.FileDescriptorProto, target_dir: Path) 
     """The stubs lack the comments, which the OpenAPI document needs."""
     entries = "".join(f"    {name!r}: {text!r},\n" for name, text in _comments(file))
     source = f"# Generated from {file.name} by proto/generate.py. DO NOT EDIT!\nCOMMENTS = {{\n{entries}}}\n"
-    (target_dir / file.name.replace(".proto", "_pb2_comments.py")).write_text(source, encoding="utf-8")
+    _write(target_dir / file.name.replace(".proto", "_pb2_comments.py"), source)
 
 
 def _comments(file: descriptor_pb2.FileDescriptorProto) -> Iterator[tuple[str, str]]:
@@ -105,6 +118,69 @@ def _comments(file: descriptor_pb2.FileDescriptorProto) -> Iterator[tuple[str, s
                 element = getattr(element, element.DESCRIPTOR.fields_by_number[number].name)[position]
                 name += f".{element.name}"
             yield name, "\n\n".join(" ".join(part.split()) for part in location.leading_comments.split("\n\n"))
+
+
+def _write_enums(
+    files: list[descriptor_pb2.FileDescriptorProto],
+    target_dir: Path,
+    modules: dict[str, list[str]],
+    any_case: list[str],
+) -> None:
+    """Writes the SDK's StrEnums. Members lose the prefix of their enum, and the comments become the docstring."""
+    values = {enum.name: [value.name for value in enum.value] for file in files for enum in file.enum_type}
+    comments = {name.removeprefix("raftsched.v1."): text for file in files for name, text in _comments(file)}
+    for module, names in modules.items():
+        source = "# Generated from the .proto files by proto/generate.py. DO NOT EDIT!\nfrom enum import StrEnum\n"
+        if set(names) & set(any_case):
+            source += "\nfrom raftsched.client.enums import _AnyCase\n"
+        for name in names:
+            if name not in comments:
+                raise SystemExit(f"python.toml lists {name}, so a public .proto file needs that enum, with a comment")
+            bullets = members = ""
+            for value in values[name]:
+                member = value.removeprefix(f"{_upper_snake_case(name)}_")
+                members += f'    {member} = "{member}"\n'
+                if text := comments.get(f"{name}.{value}"):
+                    bullets += _wrapped(f"* {member}: {text}", indent=6)
+            docstring = _wrapped('"""' + comments[name], indent=4) + (bullets and f"\n{bullets}")
+            source += f'\n\nclass {name}({"_AnyCase" if name in any_case else "StrEnum"}):\n{docstring}    """\n\n'
+            source += f'    __module__ = "raftsched.client.{module}"\n\n{members}'
+        _write(target_dir / f"raftsched/client/enums/{module}.py", source)
+
+
+def _write_errors(errors: dict[str, dict[str, Any]], target_dir: Path) -> None:
+    """Rewrites the generated part of both errors.py.
+
+    The classes stay in those modules because failure reports, retry policies and pickles use their qualified names.
+    """
+    head = '\n\nclass {name}({bases}):\n    """{message}"""\n\n'
+    node = sdk = by_reason = ""
+    for name, given in errors.items():
+        error = {"name": name, "reason": _upper_snake_case(name), "bases": "RaftschedError"} | given
+        in_node, in_sdk = error | error.get("node", {}), error | error.get("sdk", {})
+        node += (head + '    code = Code.{code}\n    reason = "{reason}"\n').format_map(in_node)
+        sdk += (head + '    default_reason = "{reason}"\n').format_map(in_sdk)
+        by_reason += '    "{reason}": {name},\n'.format_map(in_sdk)
+    sdk += f"\n\n_BY_REASON: dict[str, type[RaftschedError]] = {{\n{by_reason}}}\n"
+    for path, part in (("raftsched/model/errors.py", node), ("raftsched/client/errors.py", sdk)):
+        before, after = GENERATED_PART.split((SRC_DIR / path).read_text(encoding="utf-8"), maxsplit=1)
+        _write(target_dir / path, f"{before}{part}\n\n{after}")
+
+
+def _upper_snake_case(name: str) -> str:
+    return re.sub(r"\B(?=[A-Z])", "_", name).upper()
+
+
+def _wrapped(text: str, indent: int) -> str:
+    """Returns the text as lines of a class's docstring. `indent` applies from the second line on."""
+    return (
+        textwrap.fill(text, 120, initial_indent="    ", subsequent_indent=" " * indent, break_on_hyphens=False) + "\n"
+    )
+
+
+def _write(path: Path, source: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(source, encoding="utf-8")
 
 
 if __name__ == "__main__":

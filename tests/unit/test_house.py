@@ -20,7 +20,7 @@ from tests.unit.pages import is_ours
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "src" / "raftsched"
-GENERATED = (PACKAGE / "v1", PACKAGE / "internal")
+GENERATED = (PACKAGE / "v1", PACKAGE / "internal", PACKAGE / "client" / "enums")
 
 # From the top; a layer imports only those after it.
 LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "model")
@@ -317,19 +317,16 @@ def test_a_python_too_new_for_the_compiler_finds_an_older_one(
     assert generate.compiler_python() == (str(tmp_path / "python3.1"), "3.1")
 
 
-def test_committed_stubs_are_what_protoc_makes_of_the_protos(generate: Any, tmp_path: Path) -> None:
+def test_committed_stubs_enums_and_errors_match_their_sources(generate: Any, tmp_path: Path) -> None:
     try:
         generate.generate(tmp_path)
     except generate.NoCompiler as missing:
         pytest.skip(str(missing))
 
-    fresh = {path.relative_to(tmp_path): path.read_bytes() for path in tmp_path.rglob("*_pb2*")}
-    committed = {
-        path.relative_to(ROOT / "src"): path.read_bytes()
-        for directory in GENERATED
-        for path in directory.rglob("*_pb2*.py*")
-    }
-    committed = {path: data for path, data in committed.items() if path.suffix != ".pyc"}
+    fresh = {path.relative_to(tmp_path): path.read_bytes() for path in tmp_path.rglob("*.py*")}
+    paths = [path for directory in GENERATED for path in directory.rglob("*.py*") if is_generated(path)]
+    paths += [PACKAGE / "model" / "errors.py", PACKAGE / "client" / "errors.py"]
+    committed = {path.relative_to(ROOT / "src"): path.read_bytes() for path in paths if path.suffix != ".pyc"}
     assert sorted(fresh) == sorted(committed)
     assert not [str(path) for path in fresh if fresh[path] != committed[path]], "run: python proto/generate.py"
 

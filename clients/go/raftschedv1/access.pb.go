@@ -23,7 +23,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// VIEWER, OPERATOR, EDITOR and ADMIN are in ascending order: each includes the permissions of the roles before it.
+// A set of calls that a caller may make. VIEWER, OPERATOR, EDITOR and ADMIN are in ascending order: each includes the
+// permissions of the roles before it.
 type Role int32
 
 const (
@@ -87,6 +88,7 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_access_proto_rawDescGZIP(), []int{0}
 }
 
+// Whether the nodes enforce roles.
 type AccessMode int32
 
 const (
@@ -142,6 +144,7 @@ func (AccessMode) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_access_proto_rawDescGZIP(), []int{1}
 }
 
+// The kind of principal that a grant gives its role to.
 type GrantKind int32
 
 const (

@@ -23,8 +23,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The kinds up to SKIPPED (numbers below 20) are the conditions of rules. The others are cluster alarms, which need no
-// rule.
+// The condition that an alert reports. The kinds up to SKIPPED (numbers below 20) are the conditions of rules. The
+// others are cluster alarms, which need no rule.
 type AlertKind int32
 
 const (
@@ -39,8 +39,10 @@ const (
 	AlertKind_ALERT_KIND_SILENT AlertKind = 4
 	// Several attempts in a row have failed.
 	AlertKind_ALERT_KIND_REPEATED_FAILURES AlertKind = 5
-	AlertKind_ALERT_KIND_DEAD_LETTER       AlertKind = 6
-	AlertKind_ALERT_KIND_SKIPPED           AlertKind = 7
+	// An execution became a dead letter.
+	AlertKind_ALERT_KIND_DEAD_LETTER AlertKind = 6
+	// An occurrence was skipped.
+	AlertKind_ALERT_KIND_SKIPPED AlertKind = 7
 	// The oldest ready execution of a queue has waited too long.
 	AlertKind_ALERT_KIND_QUEUE_STALLED        AlertKind = 20
 	AlertKind_ALERT_KIND_CERTIFICATE_EXPIRING AlertKind = 21
@@ -53,13 +55,13 @@ const (
 	AlertKind_ALERT_KIND_NODE_DOWN AlertKind = 25
 	// A member runs a release that is too old.
 	AlertKind_ALERT_KIND_NODE_BEHIND AlertKind = 26
+	// A token or another grant expires soon, or has expired within the last day. From cluster level 4 on.
+	AlertKind_ALERT_KIND_GRANT_EXPIRING AlertKind = 40
 	// A node's clock is wrong, or the cluster's replicated clock was set back.
 	AlertKind_ALERT_KIND_CLOCK AlertKind = 27
 	// The node that serves the request has no leader. This alarm appears only in ListAlerts, because recording and
 	// delivering it would need a quorum.
 	AlertKind_ALERT_KIND_NO_QUORUM AlertKind = 28
-	// A token or another grant expires soon, or has expired within the last day. From cluster level 4 on.
-	AlertKind_ALERT_KIND_GRANT_EXPIRING AlertKind = 40
 	// A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files that do not work.
 	// Since 0.4.0.
 	AlertKind_ALERT_KIND_CREDENTIAL_UNUSABLE AlertKind = 41
@@ -83,9 +85,9 @@ var (
 		24: "ALERT_KIND_TOO_MANY_DEAD_LETTERS",
 		25: "ALERT_KIND_NODE_DOWN",
 		26: "ALERT_KIND_NODE_BEHIND",
+		40: "ALERT_KIND_GRANT_EXPIRING",
 		27: "ALERT_KIND_CLOCK",
 		28: "ALERT_KIND_NO_QUORUM",
-		40: "ALERT_KIND_GRANT_EXPIRING",
 		41: "ALERT_KIND_CREDENTIAL_UNUSABLE",
 	}
 	AlertKind_value = map[string]int32{
@@ -104,9 +106,9 @@ var (
 		"ALERT_KIND_TOO_MANY_DEAD_LETTERS": 24,
 		"ALERT_KIND_NODE_DOWN":             25,
 		"ALERT_KIND_NODE_BEHIND":           26,
+		"ALERT_KIND_GRANT_EXPIRING":        40,
 		"ALERT_KIND_CLOCK":                 27,
 		"ALERT_KIND_NO_QUORUM":             28,
-		"ALERT_KIND_GRANT_EXPIRING":        40,
 		"ALERT_KIND_CREDENTIAL_UNUSABLE":   41,
 	}
 )
@@ -195,6 +197,7 @@ func (AlertEnd) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_alert_proto_rawDescGZIP(), []int{1}
 }
 
+// The delivery state of an alert channel.
 type ChannelState int32
 
 const (
@@ -259,6 +262,7 @@ func (ChannelState) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_alert_proto_rawDescGZIP(), []int{2}
 }
 
+// The state of a message.
 type DeliveryState int32
 
 const (
@@ -2315,10 +2319,10 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x16ALERT_KIND_NO_NEW_WORK\x10\x17\x12$\n" +
 	" ALERT_KIND_TOO_MANY_DEAD_LETTERS\x10\x18\x12\x18\n" +
 	"\x14ALERT_KIND_NODE_DOWN\x10\x19\x12\x1a\n" +
-	"\x16ALERT_KIND_NODE_BEHIND\x10\x1a\x12\x14\n" +
+	"\x16ALERT_KIND_NODE_BEHIND\x10\x1a\x12\x1d\n" +
+	"\x19ALERT_KIND_GRANT_EXPIRING\x10(\x12\x14\n" +
 	"\x10ALERT_KIND_CLOCK\x10\x1b\x12\x18\n" +
-	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\x1d\n" +
-	"\x19ALERT_KIND_GRANT_EXPIRING\x10(\x12\"\n" +
+	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\"\n" +
 	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +

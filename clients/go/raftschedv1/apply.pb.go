@@ -21,6 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The type of a named resource.
 type ResourceKind int32
 
 const (
@@ -76,12 +77,15 @@ func (ResourceKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{0}
 }
 
+// The effect of applying or ensuring a resource.
 type EnsureOutcome int32
 
 const (
 	EnsureOutcome_ENSURE_OUTCOME_UNSPECIFIED EnsureOutcome = 0
-	EnsureOutcome_ENSURE_OUTCOME_UNCHANGED   EnsureOutcome = 1
-	EnsureOutcome_ENSURE_OUTCOME_CREATED     EnsureOutcome = 2
+	// The resource already matched the spec.
+	EnsureOutcome_ENSURE_OUTCOME_UNCHANGED EnsureOutcome = 1
+	// The resource did not exist.
+	EnsureOutcome_ENSURE_OUTCOME_CREATED EnsureOutcome = 2
 	// The resource keeps its id and history.
 	EnsureOutcome_ENSURE_OUTCOME_UPDATED EnsureOutcome = 3
 	// The job or workflow was replaced: a successor with a new id has taken over the name.
@@ -90,7 +94,8 @@ const (
 	EnsureOutcome_ENSURE_OUTCOME_REVIVED EnsureOutcome = 5
 	// The job or workflow has already run, and was not changed.
 	EnsureOutcome_ENSURE_OUTCOME_ALREADY_RAN EnsureOutcome = 6
-	EnsureOutcome_ENSURE_OUTCOME_PRUNED      EnsureOutcome = 7
+	// The resource was removed, because the application no longer lists it.
+	EnsureOutcome_ENSURE_OUTCOME_PRUNED EnsureOutcome = 7
 	// The calendar was not pruned, because a job outside the request uses it. A dry run reports PRUNED.
 	EnsureOutcome_ENSURE_OUTCOME_IN_USE EnsureOutcome = 8
 )

@@ -23,12 +23,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The state of a backfill.
 type BackfillState int32
 
 const (
 	BackfillState_BACKFILL_STATE_UNSPECIFIED BackfillState = 0
 	BackfillState_BACKFILL_STATE_RUNNING     BackfillState = 1
-	// The backfill has fired all its executions.
+	// The backfill has fired all its executions. They may still be running.
 	BackfillState_BACKFILL_STATE_DONE      BackfillState = 2
 	BackfillState_BACKFILL_STATE_CANCELLED BackfillState = 3
 )

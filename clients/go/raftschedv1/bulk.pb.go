@@ -94,6 +94,7 @@ func (BulkKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_bulk_proto_rawDescGZIP(), []int{0}
 }
 
+// The state of a bulk action.
 type BulkState int32
 
 const (

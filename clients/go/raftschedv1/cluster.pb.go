@@ -23,6 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whether a cluster is protected.
 type ProtectionState int32
 
 const (
@@ -138,6 +139,7 @@ func (PortCallers) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
+// The subject of a gap in a cluster's protection.
 type ProtectionGapKind int32
 
 const (
@@ -201,6 +203,7 @@ func (ProtectionGapKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
+// The overall health.
 type Verdict int32
 
 const (
@@ -254,6 +257,7 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
+// What a health problem is about.
 type HealthProblemKind int32
 
 const (
@@ -269,7 +273,8 @@ const (
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
 	// Jobs are being retried, or have a dead letter and no success since.
-	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING      HealthProblemKind = 6
+	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
+	// Executions have failed permanently.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DEAD_LETTERS HealthProblemKind = 7
 	// A rule has open alerts.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALERT HealthProblemKind = 8
@@ -332,41 +337,42 @@ func (HealthProblemKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
+// The cause of an alarm.
 type AlarmKind int32
 
 const (
 	AlarmKind_ALARM_KIND_UNSPECIFIED AlarmKind = 0
+	// A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.
+	AlarmKind_ALARM_KIND_CLOCK AlarmKind = 8
 	// The number of dead letters exceeds this node's quota. Dead letters are never dropped automatically: replay or
 	// discard them, or delete their jobs.
 	AlarmKind_ALARM_KIND_DEAD_LETTERS AlarmKind = 1
 	// This node's disk is nearly full. All nodes store the same data, so the other disks may fill up soon.
 	AlarmKind_ALARM_KIND_DISK AlarmKind = 2
+	// A member has prevented the level from rising for a long time, or cannot connect because its release is too old.
+	AlarmKind_ALARM_KIND_NODE_BEHIND AlarmKind = 4
 	// Too many nodes have less free space than their disk reserve. Calls that add work are refused with
 	// DISKS_NEARLY_FULL.
 	AlarmKind_ALARM_KIND_NO_NEW_WORK AlarmKind = 3
-	// A member has prevented the level from rising for a long time, or cannot connect because its release is too old.
-	AlarmKind_ALARM_KIND_NODE_BEHIND AlarmKind = 4
-	// A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.
-	AlarmKind_ALARM_KIND_CLOCK AlarmKind = 8
 )
 
 // Enum value maps for AlarmKind.
 var (
 	AlarmKind_name = map[int32]string{
 		0: "ALARM_KIND_UNSPECIFIED",
+		8: "ALARM_KIND_CLOCK",
 		1: "ALARM_KIND_DEAD_LETTERS",
 		2: "ALARM_KIND_DISK",
-		3: "ALARM_KIND_NO_NEW_WORK",
 		4: "ALARM_KIND_NODE_BEHIND",
-		8: "ALARM_KIND_CLOCK",
+		3: "ALARM_KIND_NO_NEW_WORK",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":  0,
+		"ALARM_KIND_CLOCK":        8,
 		"ALARM_KIND_DEAD_LETTERS": 1,
 		"ALARM_KIND_DISK":         2,
-		"ALARM_KIND_NO_NEW_WORK":  3,
 		"ALARM_KIND_NODE_BEHIND":  4,
-		"ALARM_KIND_CLOCK":        8,
+		"ALARM_KIND_NO_NEW_WORK":  3,
 	}
 )
 
@@ -397,13 +403,16 @@ func (AlarmKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
+// Whether a node is serving and, if not, why.
 type NodeHealth int32
 
 const (
 	NodeHealth_NODE_HEALTH_UNSPECIFIED NodeHealth = 0
 	NodeHealth_NODE_HEALTH_SERVING     NodeHealth = 1
-	NodeHealth_NODE_HEALTH_NO_QUORUM   NodeHealth = 2
-	NodeHealth_NODE_HEALTH_DRAINING    NodeHealth = 3
+	// The node cannot reach a quorum.
+	NodeHealth_NODE_HEALTH_NO_QUORUM NodeHealth = 2
+	// The node is shutting down.
+	NodeHealth_NODE_HEALTH_DRAINING NodeHealth = 3
 	// The node's state differs from the quorum's. It has stopped serving, and must be rebuilt from the other nodes.
 	NodeHealth_NODE_HEALTH_DIVERGED NodeHealth = 4
 	// The node was removed from the cluster, or has not been added yet.
@@ -470,11 +479,13 @@ func (NodeHealth) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
+// A member's role in Raft.
 type NodeRole int32
 
 const (
 	NodeRole_NODE_ROLE_UNSPECIFIED NodeRole = 0
-	NodeRole_NODE_ROLE_VOTER       NodeRole = 1
+	// The node counts towards the quorum.
+	NodeRole_NODE_ROLE_VOTER NodeRole = 1
 	// The node has not caught up yet. It counts neither in elections nor towards committing changes.
 	NodeRole_NODE_ROLE_LEARNER NodeRole = 2
 )
@@ -2862,12 +2873,12 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +
 	"#HEALTH_PROBLEM_KIND_NODE_OVERLOADED\x10\t*\xa7\x01\n" +
 	"\tAlarmKind\x12\x1a\n" +
-	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10ALARM_KIND_CLOCK\x10\b\x12\x1b\n" +
 	"\x17ALARM_KIND_DEAD_LETTERS\x10\x01\x12\x13\n" +
 	"\x0fALARM_KIND_DISK\x10\x02\x12\x1a\n" +
-	"\x16ALARM_KIND_NO_NEW_WORK\x10\x03\x12\x1a\n" +
-	"\x16ALARM_KIND_NODE_BEHIND\x10\x04\x12\x14\n" +
-	"\x10ALARM_KIND_CLOCK\x10\b*\xf9\x01\n" +
+	"\x16ALARM_KIND_NODE_BEHIND\x10\x04\x12\x1a\n" +
+	"\x16ALARM_KIND_NO_NEW_WORK\x10\x03*\xf9\x01\n" +
 	"\n" +
 	"NodeHealth\x12\x1b\n" +
 	"\x17NODE_HEALTH_UNSPECIFIED\x10\x00\x12\x17\n" +

@@ -23,6 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The state of an execution.
 type ExecutionState int32
 
 const (
@@ -93,6 +94,7 @@ func (ExecutionState) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{0}
 }
 
+// The event that started an execution.
 type ExecutionCause int32
 
 const (
@@ -151,6 +153,7 @@ func (ExecutionCause) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{1}
 }
 
+// How an attempt ended.
 type AttemptOutcome int32
 
 const (
@@ -211,17 +214,23 @@ func (AttemptOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{2}
 }
 
+// Why an occurrence did not run.
 type SkipReason int32
 
 const (
 	SkipReason_SKIP_REASON_UNSPECIFIED SkipReason = 0
-	SkipReason_SKIP_REASON_OVERLAP     SkipReason = 1
-	SkipReason_SKIP_REASON_CATCH_UP    SkipReason = 2
-	SkipReason_SKIP_REASON_CANCELLED   SkipReason = 3
-	SkipReason_SKIP_REASON_PAUSED      SkipReason = 4
-	// The occurrence did not start in time.
+	// The job's overlap policy skipped the occurrence.
+	SkipReason_SKIP_REASON_OVERLAP SkipReason = 1
+	// The job's catch-up policy skipped the occurrence.
+	SkipReason_SKIP_REASON_CATCH_UP SkipReason = 2
+	// The job was cancelled.
+	SkipReason_SKIP_REASON_CANCELLED SkipReason = 3
+	// The job was paused.
+	SkipReason_SKIP_REASON_PAUSED SkipReason = 4
+	// The occurrence did not start within the job's start_deadline.
 	SkipReason_SKIP_REASON_START_DEADLINE SkipReason = 5
-	SkipReason_SKIP_REASON_CALENDAR       SkipReason = 6
+	// A calendar excluded the occurrence.
+	SkipReason_SKIP_REASON_CALENDAR SkipReason = 6
 	// The schedule was changed before the occurrence came due.
 	SkipReason_SKIP_REASON_UPDATED SkipReason = 7
 	// The job's dependency rule could not be met, or an upstream had no execution for that time.

@@ -22,7 +22,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Reasons keep their meaning. Later releases may add more.
+// The stable, machine-readable reason of an explanation. Later releases may add reasons, which the Python SDK reads as
+// UNSPECIFIED.
 type ExplainReason int32
 
 const (

@@ -296,6 +296,7 @@ func (FoldPolicy) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
+// What happens to a tick that falls on a calendar's dates or in its windows.
 type CalendarRule int32
 
 const (
@@ -475,6 +476,7 @@ func (Backoff) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
+// What happens to an occurrence that comes due while the job has an unfinished execution.
 type OverlapPolicy int32
 
 const (
@@ -545,7 +547,7 @@ const (
 	CatchUpPolicy_CATCH_UP_POLICY_UNSPECIFIED CatchUpPolicy = 0
 	// The latest missed occurrence runs. The others are recorded as one skipped range.
 	CatchUpPolicy_CATCH_UP_POLICY_LATEST CatchUpPolicy = 1
-	// Each missed occurrence runs, up to the latest 10,000. They fire faster than they finish, so OVERLAP_POLICY_SKIP
+	// Each missed occurrence runs, up to catch_up_limit. They fire faster than they finish, so OVERLAP_POLICY_SKIP
 	// would skip all but the first. Combine this policy with ALLOW, QUEUE or catch_up_interval.
 	CatchUpPolicy_CATCH_UP_POLICY_ALL CatchUpPolicy = 2
 	// Missed occurrences do not run. As an exception, the latest one runs if it is at most catch_up_window late (a minute
@@ -596,6 +598,7 @@ func (CatchUpPolicy) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
+// The state of a job. SUCCEEDED and DEAD_LETTER apply only to one-off jobs, and mirror their execution.
 type JobState int32
 
 const (
@@ -607,9 +610,10 @@ const (
 	JobState_JOB_STATE_SUCCEEDED   JobState = 3
 	JobState_JOB_STATE_DEAD_LETTER JobState = 4
 	JobState_JOB_STATE_CANCELLED   JobState = 5
-	JobState_JOB_STATE_PAUSED      JobState = 6
 	// A recurring job whose schedule has ended, or that has run max_runs times.
 	JobState_JOB_STATE_COMPLETED JobState = 7
+	// The job does not fire until it is resumed.
+	JobState_JOB_STATE_PAUSED JobState = 6
 	// Waits for the jobs it depends on.
 	JobState_JOB_STATE_BLOCKED JobState = 8
 	// The job's rule cannot be met any more, unless an upstream's dead letter is replayed.
@@ -627,8 +631,8 @@ var (
 		3:  "JOB_STATE_SUCCEEDED",
 		4:  "JOB_STATE_DEAD_LETTER",
 		5:  "JOB_STATE_CANCELLED",
-		6:  "JOB_STATE_PAUSED",
 		7:  "JOB_STATE_COMPLETED",
+		6:  "JOB_STATE_PAUSED",
 		8:  "JOB_STATE_BLOCKED",
 		9:  "JOB_STATE_UPSTREAM_FAILED",
 		10: "JOB_STATE_NOT_NEEDED",
@@ -640,8 +644,8 @@ var (
 		"JOB_STATE_SUCCEEDED":       3,
 		"JOB_STATE_DEAD_LETTER":     4,
 		"JOB_STATE_CANCELLED":       5,
-		"JOB_STATE_PAUSED":          6,
 		"JOB_STATE_COMPLETED":       7,
+		"JOB_STATE_PAUSED":          6,
 		"JOB_STATE_BLOCKED":         8,
 		"JOB_STATE_UPSTREAM_FAILED": 9,
 		"JOB_STATE_NOT_NEEDED":      10,
@@ -675,7 +679,7 @@ func (JobState) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
-// The values of ExecutionState, and SKIPPED.
+// The state of a run: a value of ExecutionState, or SKIPPED.
 type RunOutcome int32
 
 const (
@@ -746,6 +750,7 @@ func (RunOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
+// The order of a list of jobs.
 type JobOrder int32
 
 const (
@@ -801,6 +806,7 @@ func (JobOrder) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
+// How a clock change, a calendar or an exclusion affects a schedule's ticks.
 type ScheduleMarkKind int32
 
 const (
@@ -814,8 +820,10 @@ const (
 	// Clocks go back over a tick, which fires once.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_FOLD_ONCE ScheduleMarkKind = 4
 	// Clocks go back over a tick, which fires both times.
-	ScheduleMarkKind_SCHEDULE_MARK_KIND_FOLD_TWICE        ScheduleMarkKind = 5
-	ScheduleMarkKind_SCHEDULE_MARK_KIND_CALENDAR_MOVED    ScheduleMarkKind = 6
+	ScheduleMarkKind_SCHEDULE_MARK_KIND_FOLD_TWICE ScheduleMarkKind = 5
+	// A calendar moves ticks.
+	ScheduleMarkKind_SCHEDULE_MARK_KIND_CALENDAR_MOVED ScheduleMarkKind = 6
+	// A calendar excludes ticks.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED ScheduleMarkKind = 7
 	// Ticks are removed by an exclude expression.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_EXCLUDED ScheduleMarkKind = 8
@@ -5092,9 +5100,9 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x10JOB_STATE_ACTIVE\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_SUCCEEDED\x10\x03\x12\x19\n" +
 	"\x15JOB_STATE_DEAD_LETTER\x10\x04\x12\x17\n" +
-	"\x13JOB_STATE_CANCELLED\x10\x05\x12\x14\n" +
-	"\x10JOB_STATE_PAUSED\x10\x06\x12\x17\n" +
-	"\x13JOB_STATE_COMPLETED\x10\a\x12\x15\n" +
+	"\x13JOB_STATE_CANCELLED\x10\x05\x12\x17\n" +
+	"\x13JOB_STATE_COMPLETED\x10\a\x12\x14\n" +
+	"\x10JOB_STATE_PAUSED\x10\x06\x12\x15\n" +
 	"\x11JOB_STATE_BLOCKED\x10\b\x12\x1d\n" +
 	"\x19JOB_STATE_UPSTREAM_FAILED\x10\t\x12\x18\n" +
 	"\x14JOB_STATE_NOT_NEEDED\x10\n" +

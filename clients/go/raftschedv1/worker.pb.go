@@ -33,7 +33,7 @@ const (
 	UpstreamState_UPSTREAM_STATE_UPSTREAM_FAILED UpstreamState = 3
 	// The upstream was cancelled, deleted or skipped.
 	UpstreamState_UPSTREAM_STATE_SKIPPED UpstreamState = 4
-	// The upstream has not ended, which ANY_SUCCESS allows.
+	// The upstream has not ended, which the rules ANY_SUCCESS and ANY_FAILED allow.
 	UpstreamState_UPSTREAM_STATE_UNFINISHED UpstreamState = 5
 )
 

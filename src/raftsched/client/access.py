@@ -2,45 +2,14 @@
 
 from dataclasses import field
 from datetime import datetime
-from enum import StrEnum
 
 from raftsched.client.audit import Caller
+from raftsched.client.enums.access import AccessMode as AccessMode
+from raftsched.client.enums.access import GrantKind as GrantKind
+from raftsched.client.enums.access import Role as Role
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import access_pb2
-
-
-class Role(StrEnum):
-    """A set of calls that a caller may make.
-
-    VIEWER, OPERATOR, EDITOR and ADMIN each include all permissions of the previous role. WORKER is the role of worker
-    processes.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    VIEWER = "VIEWER"
-    OPERATOR = "OPERATOR"
-    EDITOR = "EDITOR"
-    ADMIN = "ADMIN"
-    WORKER = "WORKER"
-
-
-class AccessMode(StrEnum):
-    """Whether the nodes enforce roles."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    OPEN = "OPEN"  # Every caller may do everything.
-    OBSERVE = "OBSERVE"  # Every call is allowed, but the nodes record the calls that ENFORCE would reject.
-    ENFORCE = "ENFORCE"
-
-
-class GrantKind(StrEnum):
-    """The kind of principal that a grant gives its role to."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    TOKEN = "TOKEN"
-    CERTIFICATE = "CERTIFICATE"
-    PERSON = "PERSON"
 
 
 @frozen(kw_only=True)

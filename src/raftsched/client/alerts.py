@@ -5,96 +5,16 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import field
 from datetime import datetime, timedelta
-from enum import StrEnum
 
+from raftsched.client.enums.alerts import AlertEnd as AlertEnd
+from raftsched.client.enums.alerts import AlertKind as AlertKind
+from raftsched.client.enums.alerts import ChannelState as ChannelState
+from raftsched.client.enums.alerts import DeliveryState as DeliveryState
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import duration_value, enum_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2, execution_pb2
-
-
-class AlertKind(StrEnum):
-    """The condition that an alert reports.
-
-    These are the conditions of alert rules. The first four use the rule's threshold:
-
-    * STARTS_LATE: an execution started more than the threshold after it was due.
-    * NEVER_STARTED: an occurrence has been due for longer than the threshold, and has not started.
-    * RUNS_TOO_LONG: an attempt has been running for longer than the threshold.
-    * SILENT: the job came due more than the threshold ago, and has not succeeded since.
-    * REPEATED_FAILURES: several attempts in a row have failed.
-    * DEAD_LETTER, SKIPPED: an execution became a dead letter, or an occurrence was skipped.
-
-    QUEUE_STALLED and the later members are built-in alarms about the cluster. Among them:
-
-    * QUEUE_STALLED: the oldest ready execution of a queue has waited too long.
-    * NO_NEW_WORK: new work is rejected, because too many nodes' disks are nearly full.
-    * NODE_BEHIND: a member runs a release that is too old.
-    * CLOCK: a node's clock is wrong, or the replicated clock was set back.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    STARTS_LATE = "STARTS_LATE"
-    NEVER_STARTED = "NEVER_STARTED"
-    RUNS_TOO_LONG = "RUNS_TOO_LONG"
-    SILENT = "SILENT"
-    REPEATED_FAILURES = "REPEATED_FAILURES"
-    DEAD_LETTER = "DEAD_LETTER"
-    SKIPPED = "SKIPPED"
-    QUEUE_STALLED = "QUEUE_STALLED"
-    CERTIFICATE_EXPIRING = "CERTIFICATE_EXPIRING"
-    DISK_FULL = "DISK_FULL"
-    NO_NEW_WORK = "NO_NEW_WORK"
-    TOO_MANY_DEAD_LETTERS = "TOO_MANY_DEAD_LETTERS"
-    NODE_DOWN = "NODE_DOWN"
-    NODE_BEHIND = "NODE_BEHIND"
-    GRANT_EXPIRING = "GRANT_EXPIRING"
-    CLOCK = "CLOCK"
-    NO_QUORUM = "NO_QUORUM"
-    CREDENTIAL_UNUSABLE = "CREDENTIAL_UNUSABLE"
-
-
-class AlertEnd(StrEnum):
-    """Why an alert was resolved although its condition had not cleared.
-
-    * JOB_SUCCEEDED: the job has succeeded since, but its dead letters remain.
-    * JOB_ENDED: the job was cancelled, deleted or replaced.
-    * UNWATCHED: the rule was changed or deleted, or the job no longer matches it.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    JOB_SUCCEEDED = "JOB_SUCCEEDED"
-    JOB_ENDED = "JOB_ENDED"
-    UNWATCHED = "UNWATCHED"
-
-
-class ChannelState(StrEnum):
-    """The delivery state of an alert channel.
-
-    * UNTRIED: nothing was sent since the channel was created or replaced.
-    * WORKING: the last message was delivered.
-    * FAILING: the last attempt failed, and the channel keeps retrying.
-    * THROTTLED: the receiver responded with Retry-After, and the channel waits until then.
-    * STOPPED: the receiver rejected the channel permanently. Messages wait until a test message is delivered or
-      `put_alert_channel` is called again.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    UNTRIED = "UNTRIED"
-    WORKING = "WORKING"
-    FAILING = "FAILING"
-    THROTTLED = "THROTTLED"
-    STOPPED = "STOPPED"
-
-
-class DeliveryState(StrEnum):
-    """The state of a message. It is PENDING until an attempt succeeds or the last attempt fails."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    PENDING = "PENDING"
-    DELIVERED = "DELIVERED"
-    FAILED = "FAILED"
 
 
 @frozen()

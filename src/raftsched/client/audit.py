@@ -1,21 +1,11 @@
 """The records of the audit trail."""
 
 from datetime import datetime
-from enum import StrEnum
 
+from raftsched.client.enums.audit import CallerProof as CallerProof
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import audit_pb2
-
-
-class CallerProof(StrEnum):
-    """How a caller's name was authenticated."""
-
-    UNSPECIFIED = "UNSPECIFIED"  # The caller is anonymous.
-    STATED = "STATED"  # The client supplied the name itself, and it was not verified.
-    CERTIFICATE = "CERTIFICATE"
-    TOKEN = "TOKEN"
-    PROXY = "PROXY"  # A trusted proxy authenticated a person and passed on the name.
 
 
 @frozen(kw_only=True)

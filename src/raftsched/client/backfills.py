@@ -1,20 +1,11 @@
 """The values of backfills, which run a recurring job for past scheduled times."""
 
 from datetime import datetime, timedelta
-from enum import StrEnum
 
+from raftsched.client.enums.backfills import BackfillState as BackfillState
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import backfill_pb2
-
-
-class BackfillState(StrEnum):
-    """The state of a backfill."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    RUNNING = "RUNNING"
-    DONE = "DONE"  # Every scheduled time in the range has been handled; executions may still be running.
-    CANCELLED = "CANCELLED"
 
 
 @frozen(kw_only=True)

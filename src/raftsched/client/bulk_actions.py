@@ -2,40 +2,16 @@
 
 from collections.abc import Mapping
 from datetime import datetime
-from enum import StrEnum
 from typing import Any
 
 from google.protobuf.json_format import MessageToDict
 
 from raftsched.client.audit import Caller
+from raftsched.client.enums.bulk_actions import BulkKind as BulkKind
+from raftsched.client.enums.bulk_actions import BulkState as BulkState
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import bulk_pb2
-
-
-class BulkKind(StrEnum):
-    """The kind of a bulk action.
-
-    Each kind selects only the matching items that it can change. For example, RESUME_JOBS selects only paused jobs.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    REPLAY_DEAD_LETTERS = "REPLAY_DEAD_LETTERS"
-    DISCARD_DEAD_LETTERS = "DISCARD_DEAD_LETTERS"
-    CANCEL_EXECUTIONS = "CANCEL_EXECUTIONS"
-    PAUSE_JOBS = "PAUSE_JOBS"
-    RESUME_JOBS = "RESUME_JOBS"
-    CANCEL_JOBS = "CANCEL_JOBS"
-    DELETE_JOBS = "DELETE_JOBS"
-
-
-class BulkState(StrEnum):
-    """The state of a bulk action."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    RUNNING = "RUNNING"
-    DONE = "DONE"
-    CANCELLED = "CANCELLED"
 
 
 @frozen(kw_only=True)

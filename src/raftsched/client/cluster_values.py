@@ -1,41 +1,15 @@
 """The values that describe the status of a cluster, its nodes and its workers."""
 
 from datetime import datetime, timedelta
-from enum import StrEnum
 
 from raftsched.client.access import AccessMode
+from raftsched.client.enums.cluster_values import AlarmKind as AlarmKind
+from raftsched.client.enums.cluster_values import NodeHealth as NodeHealth
+from raftsched.client.enums.cluster_values import NodeRole as NodeRole
+from raftsched.client.enums.cluster_values import PortCallers as PortCallers
+from raftsched.client.enums.cluster_values import ProtectionGapKind as ProtectionGapKind
+from raftsched.client.enums.cluster_values import ProtectionState as ProtectionState
 from raftsched.client.messages.frozen import frozen
-
-
-class NodeHealth(StrEnum):
-    """Whether a node is serving and, if not, why.
-
-    * NO_QUORUM: the node cannot reach a quorum.
-    * DRAINING: the node is shutting down.
-    * DIVERGED: the node's state differs from the quorum's, and must be rebuilt from the other nodes.
-    * NOT_A_MEMBER: the node was removed from the cluster, or has not been added yet.
-    * JOINING: the node is new or has lost its log, and still lacks committed changes.
-    * BEHIND: the node has not caught up with the leader yet, or lags by more than 3 s.
-    * STALLED: the node's disk or its Raft thread has hung for more than 3 s.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SERVING = "SERVING"
-    NO_QUORUM = "NO_QUORUM"
-    DRAINING = "DRAINING"
-    DIVERGED = "DIVERGED"
-    NOT_A_MEMBER = "NOT_A_MEMBER"
-    JOINING = "JOINING"
-    BEHIND = "BEHIND"
-    STALLED = "STALLED"
-
-
-class NodeRole(StrEnum):
-    """A member's role in Raft. A VOTER counts towards the quorum. A LEARNER is still catching up, and does not vote."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    VOTER = "VOTER"
-    LEARNER = "LEARNER"
 
 
 @frozen(kw_only=True)
@@ -78,18 +52,6 @@ class WorkerStatus:
     draining: bool = False
 
 
-class AlarmKind(StrEnum):
-    """The cause of an alarm."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    CLOCK = "CLOCK"  # A node's clock is wrong, or the replicated clock is ahead or was set back in the last hour.
-    DEAD_LETTERS = "DEAD_LETTERS"  # There are more dead letters than the quota allows. None is ever dropped.
-    DISK = "DISK"  # The disk of the responding node is nearly full.
-    # A member blocks the upgrade to the next level, or its release is too old for the current level.
-    NODE_BEHIND = "NODE_BEHIND"
-    NO_NEW_WORK = "NO_NEW_WORK"  # Disks are so full that calls that add work fail with DisksNearlyFull.
-
-
 @frozen(kw_only=True)
 class Alarm:
     """A condition that needs an operator's attention, with a human-readable message."""
@@ -108,17 +70,6 @@ class Kept:
     dedup_keys: int
     # Worker sessions, both open and closed.
     sessions: int
-
-
-class PortCallers(StrEnum):
-    """What a caller needs in order to use a port."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    ANYONE = "ANYONE"
-    ROLE = "ROLE"  # A role, which a token, a certificate or a person may have.
-    CERTIFICATE = "CERTIFICATE"  # A certificate from the node's CA.
-    CERTIFICATE_AND_ROLE = "CERTIFICATE_AND_ROLE"
-    CLUSTER_SECRET = "CLUSTER_SECRET"
 
 
 @frozen(kw_only=True)
@@ -141,26 +92,6 @@ class NodePorts:
     http: Port | None
     # Whether the member has a cluster secret, even if it still admits nodes without one.
     has_cluster_secret: bool
-
-
-class ProtectionState(StrEnum):
-    """Whether a cluster is protected."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    PROTECTED = "PROTECTED"  # Every port authenticates its callers, and is encrypted or listens only on loopback.
-    UNPROTECTED = "UNPROTECTED"
-    UNKNOWN = "UNKNOWN"  # The known ports are protected, but those of some member are unknown.
-
-
-class ProtectionGapKind(StrEnum):
-    """The subject of a gap in a cluster's protection."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    UNKNOWN_NODE = "UNKNOWN_NODE"  # The ports of a member are unknown.
-    PEER_PORT = "PEER_PORT"  # A peer port admits anyone.
-    ROLES = "ROLES"  # A client port or an HTTP port admits anyone, or only some nodes enforce roles.
-    ENCRYPTION = "ENCRYPTION"  # A client port or an HTTP port that other machines can reach is not encrypted.
-    DIFFERENCE = "DIFFERENCE"  # The members protect a port in different ways.
 
 
 @frozen(kw_only=True)

@@ -2,44 +2,11 @@
 
 from collections.abc import Sequence
 from dataclasses import KW_ONLY
-from enum import StrEnum
 
+from raftsched.client.enums.ensured import EnsureOutcome as EnsureOutcome
+from raftsched.client.enums.ensured import ResourceKind as ResourceKind
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import Job, LimitScope, Node
-
-
-class ResourceKind(StrEnum):
-    """The type of a named resource."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    JOB = "JOB"
-    WORKFLOW = "WORKFLOW"
-    CALENDAR = "CALENDAR"
-    LIMIT = "LIMIT"
-
-
-class EnsureOutcome(StrEnum):
-    """The effect of `apply` or an `ensure_` method on a resource.
-
-    * UNCHANGED: the resource already matched the spec.
-    * CREATED: the resource did not exist.
-    * UPDATED: the resource was changed, and keeps its id and history.
-    * REPLACED: a job or workflow with a new id has taken over the name.
-    * REVIVED: a job or workflow with a new id has taken over the name of a cancelled one.
-    * ALREADY_RAN: the job or workflow has had its only run, and was not changed.
-    * PRUNED: the resource was removed, because the application no longer lists it.
-    * IN_USE: the calendar was not pruned, because a job outside the request uses it.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    UNCHANGED = "UNCHANGED"
-    CREATED = "CREATED"
-    UPDATED = "UPDATED"
-    REPLACED = "REPLACED"
-    REVIVED = "REVIVED"
-    ALREADY_RAN = "ALREADY_RAN"
-    PRUNED = "PRUNED"
-    IN_USE = "IN_USE"
 
 
 @frozen()

@@ -86,10 +86,32 @@ class RaftschedError(Exception):
         return self.message
 
 
+class Unavailable(RaftschedError):
+    """No node could be reached."""
+
+    default_reason = "UNAVAILABLE"
+    retryable = True
+
+
+# Generated from proto/python.toml by proto/generate.py. DO NOT EDIT from here to the end marker!
+
+
 class InvalidField(RaftschedError, ValueError):
     """A field's value is not allowed."""
 
     default_reason = "INVALID_FIELD"
+
+
+class DependencyCycle(InvalidField):
+    """These jobs form a dependency cycle; `metadata["path"]` shows it."""
+
+    default_reason = "DEPENDENCY_CYCLE"
+
+
+class UnknownNode(InvalidField):
+    """The workflow has no step of that name; `metadata["path"]` shows which step depends on it."""
+
+    default_reason = "UNKNOWN_NODE"
 
 
 class NodeTooOld(RaftschedError):
@@ -114,6 +136,24 @@ class ExecutionNotFound(RaftschedError):
     """There is no such execution."""
 
     default_reason = "EXECUTION_NOT_FOUND"
+
+
+class NoResult(RaftschedError):
+    """The execution has not succeeded, so it has no result."""
+
+    default_reason = "NO_RESULT"
+
+
+class WorkflowNotFound(RaftschedError):
+    """There is no such workflow."""
+
+    default_reason = "WORKFLOW_NOT_FOUND"
+
+
+class QueueNotFound(RaftschedError):
+    """There is no such queue."""
+
+    default_reason = "QUEUE_NOT_FOUND"
 
 
 class UnknownName(RaftschedError):
@@ -164,36 +204,6 @@ class JobStateForbids(RaftschedError):
     default_reason = "JOB_STATE_FORBIDS"
 
 
-class Unauthenticated(RaftschedError):
-    """The call needs a valid token."""
-
-    default_reason = "UNAUTHENTICATED"
-
-
-class PermissionDenied(RaftschedError):
-    """The caller's role does not allow the call."""
-
-    default_reason = "PERMISSION_DENIED"
-
-
-class GrantNotFound(RaftschedError):
-    """There is no token or other grant of that name."""
-
-    default_reason = "GRANT_NOT_FOUND"
-
-
-class LeaseOver(RaftschedError):
-    """The execution is no longer leased under that token; another run of it may have begun."""
-
-    default_reason = "LEASE_OVER"
-
-
-class KeyNotOwned(RaftschedError):
-    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
-
-    default_reason = "KEY_NOT_OWNED"
-
-
 class EtagMismatch(RaftschedError):
     """The job has changed since it was read."""
 
@@ -222,55 +232,6 @@ class BackfillNotFound(RaftschedError):
     """There is no such backfill."""
 
     default_reason = "BACKFILL_NOT_FOUND"
-
-
-class NoResult(RaftschedError):
-    """The execution has not succeeded, so it has no result."""
-
-    default_reason = "NO_RESULT"
-
-
-class JobFailed(NoResult):
-    """The job ended without a result; `metadata["state"]` holds its final state."""
-
-    default_reason = "JOB_FAILED"
-
-
-class ChildFailed(JobFailed):
-    """A child has ended without success; `metadata["job_id"]` names it."""
-
-    default_reason = "CHILD_FAILED"
-    permanent = True
-
-
-class WaitTimeout(NoResult, TimeoutError):
-    """The wait timed out before the job had a result. The job itself continues."""
-
-    default_reason = "WAIT_TIMEOUT"
-
-
-class WorkflowNotFound(RaftschedError):
-    """There is no such workflow."""
-
-    default_reason = "WORKFLOW_NOT_FOUND"
-
-
-class DependencyCycle(InvalidField):
-    """These jobs form a dependency cycle; `metadata["path"]` shows it."""
-
-    default_reason = "DEPENDENCY_CYCLE"
-
-
-class UnknownNode(InvalidField):
-    """The workflow has no step of that name; `metadata["path"]` shows which step depends on it."""
-
-    default_reason = "UNKNOWN_NODE"
-
-
-class QueueNotFound(RaftschedError):
-    """There is no such queue."""
-
-    default_reason = "QUEUE_NOT_FOUND"
 
 
 class FeedPositionLost(RaftschedError):
@@ -315,17 +276,22 @@ class NoRetryWaiting(RaftschedError):
     default_reason = "NO_RETRY_WAITING"
 
 
-class Unavailable(RaftschedError):
-    """No node could be reached."""
+class Unauthenticated(RaftschedError):
+    """The call needs a valid token."""
 
-    default_reason = "UNAVAILABLE"
-    retryable = True
+    default_reason = "UNAUTHENTICATED"
 
 
-class DeadlineExceeded(Unavailable):
-    """No node responded in time; a requested change may still be applied."""
+class PermissionDenied(RaftschedError):
+    """The caller's role does not allow the call."""
 
-    default_reason = "DEADLINE_EXCEEDED"
+    default_reason = "PERMISSION_DENIED"
+
+
+class GrantNotFound(RaftschedError):
+    """There is no token or other grant of that name."""
+
+    default_reason = "GRANT_NOT_FOUND"
 
 
 class Overloaded(Unavailable):
@@ -337,7 +303,6 @@ class Overloaded(Unavailable):
 class DisksNearlyFull(RaftschedError):
     """The nodes' disks are nearly full, so new work is rejected: delete jobs, or free disk space."""
 
-    # This error is not retryable, because an operator must free disk space first.
     default_reason = "DISKS_NEARLY_FULL"
 
 
@@ -377,6 +342,93 @@ class NotAMember(Unavailable):
     default_reason = "NOT_A_MEMBER"
 
 
+class LeaseOver(RaftschedError):
+    """The execution is no longer leased under that token; another run of it may have begun."""
+
+    default_reason = "LEASE_OVER"
+
+
+class KeyNotOwned(RaftschedError):
+    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
+
+    default_reason = "KEY_NOT_OWNED"
+
+
+_BY_REASON: dict[str, type[RaftschedError]] = {
+    "INVALID_FIELD": InvalidField,
+    "DEPENDENCY_CYCLE": DependencyCycle,
+    "UNKNOWN_NODE": UnknownNode,
+    "NODE_TOO_OLD": NodeTooOld,
+    "FIELD_NOT_IMPLEMENTED": NotImplementedField,
+    "JOB_NOT_FOUND": JobNotFound,
+    "EXECUTION_NOT_FOUND": ExecutionNotFound,
+    "NO_RESULT": NoResult,
+    "WORKFLOW_NOT_FOUND": WorkflowNotFound,
+    "QUEUE_NOT_FOUND": QueueNotFound,
+    "UNKNOWN_NAME": UnknownName,
+    "NAME_TAKEN": NameTaken,
+    "IDEMPOTENCY_CONFLICT": IdempotencyConflict,
+    "SIGNAL_CONFLICT": SignalConflict,
+    "JOB_RUNNING": JobRunning,
+    "JOB_FINISHED": JobFinished,
+    "EXECUTION_FINISHED": ExecutionFinished,
+    "JOB_STATE_FORBIDS": JobStateForbids,
+    "ETAG_MISMATCH": EtagMismatch,
+    "OWNED_BY_OTHER": OwnedByOther,
+    "OVERLAP_REFUSED": OverlapRefused,
+    "BULK_ACTION_NOT_FOUND": BulkActionNotFound,
+    "BACKFILL_NOT_FOUND": BackfillNotFound,
+    "FEED_POSITION_LOST": FeedPositionLost,
+    "CHANNEL_NOT_FOUND": ChannelNotFound,
+    "CHANNEL_IN_USE": ChannelInUse,
+    "CALENDAR_NOT_FOUND": CalendarNotFound,
+    "CALENDAR_IN_USE": CalendarInUse,
+    "NOT_DEAD_LETTER": NotDeadLetter,
+    "NO_RETRY_WAITING": NoRetryWaiting,
+    "UNAUTHENTICATED": Unauthenticated,
+    "PERMISSION_DENIED": PermissionDenied,
+    "GRANT_NOT_FOUND": GrantNotFound,
+    "OVERLOADED": Overloaded,
+    "DISKS_NEARLY_FULL": DisksNearlyFull,
+    "NO_QUORUM": NoQuorum,
+    "OUTCOME_UNKNOWN": OutcomeUnknown,
+    "NODE_DRAINING": NodeDraining,
+    "NODE_DIVERGED": NodeDiverged,
+    "NODE_NOT_READY": NodeNotReady,
+    "NOT_A_MEMBER": NotAMember,
+    "LEASE_OVER": LeaseOver,
+    "KEY_NOT_OWNED": KeyNotOwned,
+}
+
+
+# End of the generated part.
+
+
+class JobFailed(NoResult):
+    """The job ended without a result; `metadata["state"]` holds its final state."""
+
+    default_reason = "JOB_FAILED"
+
+
+class ChildFailed(JobFailed):
+    """A child has ended without success; `metadata["job_id"]` names it."""
+
+    default_reason = "CHILD_FAILED"
+    permanent = True
+
+
+class WaitTimeout(NoResult, TimeoutError):
+    """The wait timed out before the job had a result. The job itself continues."""
+
+    default_reason = "WAIT_TIMEOUT"
+
+
+class DeadlineExceeded(Unavailable):
+    """No node responded in time; a requested change may still be applied."""
+
+    default_reason = "DEADLINE_EXCEEDED"
+
+
 class ClientClosed(RaftschedError):
     """The client has been closed."""
 
@@ -406,55 +458,6 @@ class HandlersStuck(RaftschedError):
 
     default_reason = "HANDLERS_STUCK"
 
-
-_BY_REASON: dict[str, type[RaftschedError]] = {
-    cls.default_reason: cls
-    for cls in (
-        InvalidField,
-        NotImplementedField,
-        JobNotFound,
-        ExecutionNotFound,
-        UnknownName,
-        NameTaken,
-        IdempotencyConflict,
-        SignalConflict,
-        JobRunning,
-        JobFinished,
-        ExecutionFinished,
-        JobStateForbids,
-        EtagMismatch,
-        OverlapRefused,
-        OwnedByOther,
-        BackfillNotFound,
-        BulkActionNotFound,
-        FeedPositionLost,
-        ChannelNotFound,
-        ChannelInUse,
-        CalendarNotFound,
-        QueueNotFound,
-        CalendarInUse,
-        NotDeadLetter,
-        NoRetryWaiting,
-        NoResult,
-        WorkflowNotFound,
-        DependencyCycle,
-        UnknownNode,
-        Unauthenticated,
-        PermissionDenied,
-        GrantNotFound,
-        LeaseOver,
-        KeyNotOwned,
-        Overloaded,
-        DisksNearlyFull,
-        NoQuorum,
-        OutcomeUnknown,
-        NodeDraining,
-        NodeDiverged,
-        NodeNotReady,
-        NotAMember,
-        NodeTooOld,
-    )
-}
 
 # The classes for errors without ErrorInfo, which come from gRPC itself. A node that is stopping cuts calls off with
 # CANCELLED. Their outcome is as unknown as that of a call that lost its connection.

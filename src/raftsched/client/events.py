@@ -2,42 +2,13 @@
 
 from collections.abc import Iterator
 from datetime import datetime
-from enum import StrEnum
 
 from raftsched.client.alerts import Alert, alert_value, skip_reason_value
+from raftsched.client.enums.events import EventType as EventType
 from raftsched.client.messages.fields import enum_value, time_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import event_pb2
-
-
-class EventType(StrEnum):
-    """The change that an event reports."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    EXECUTION_PENDING = "EXECUTION_PENDING"
-    EXECUTION_LEASED = "EXECUTION_LEASED"
-    EXECUTION_RUNNING = "EXECUTION_RUNNING"
-    EXECUTION_SUCCEEDED = "EXECUTION_SUCCEEDED"
-    EXECUTION_FAILED = "EXECUTION_FAILED"
-    EXECUTION_DEAD_LETTER = "EXECUTION_DEAD_LETTER"
-    EXECUTION_CANCELLED = "EXECUTION_CANCELLED"
-    EXECUTION_SNOOZED = "EXECUTION_SNOOZED"
-    EXECUTION_REPLAYED = "EXECUTION_REPLAYED"
-    EXECUTION_DISCARDED = "EXECUTION_DISCARDED"
-    JOB_CREATED = "JOB_CREATED"
-    JOB_UPDATED = "JOB_UPDATED"
-    JOB_PAUSED = "JOB_PAUSED"
-    JOB_RESUMED = "JOB_RESUMED"
-    JOB_CANCELLED = "JOB_CANCELLED"
-    JOB_COMPLETED = "JOB_COMPLETED"
-    JOB_DELETED = "JOB_DELETED"
-    JOB_SKIPPED = "JOB_SKIPPED"
-    JOB_UPSTREAM_FAILED = "JOB_UPSTREAM_FAILED"
-    JOB_BLOCKED = "JOB_BLOCKED"
-    JOB_NOT_NEEDED = "JOB_NOT_NEEDED"
-    ALERT_RAISED = "ALERT_RAISED"
-    ALERT_RESOLVED = "ALERT_RESOLVED"
 
 
 @frozen()

@@ -1,31 +1,10 @@
 """The values of schedule previews, load forecasts and upcoming daylight saving time changes."""
 
 from datetime import datetime, timedelta
-from enum import StrEnum
 
+from raftsched.client.enums.forecasts import ScheduleMarkKind as ScheduleMarkKind
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.queues import QueueRates
-
-
-class ScheduleMarkKind(StrEnum):
-    """How a clock change, a calendar or an exclusion affects a schedule's ticks.
-
-    * CLOCK_CHANGE: the clocks change, and every tick keeps its local time.
-    * GAP_SHIFTED, GAP_SKIPPED: the clocks jump forward over a tick, which fires right after the gap or not at all.
-    * FOLD_ONCE, FOLD_TWICE: the clocks go back over a tick, which fires once or both times.
-    * CALENDAR_MOVED, CALENDAR_EXCLUDED: a calendar moves or excludes ticks.
-    * EXCLUDED: an `exclude` expression excludes ticks.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    CLOCK_CHANGE = "CLOCK_CHANGE"
-    GAP_SHIFTED = "GAP_SHIFTED"
-    GAP_SKIPPED = "GAP_SKIPPED"
-    FOLD_ONCE = "FOLD_ONCE"
-    FOLD_TWICE = "FOLD_TWICE"
-    CALENDAR_MOVED = "CALENDAR_MOVED"
-    CALENDAR_EXCLUDED = "CALENDAR_EXCLUDED"
-    EXCLUDED = "EXCLUDED"
 
 
 @frozen(kw_only=True)

@@ -2,117 +2,22 @@
 
 from contextlib import suppress
 from datetime import timedelta
-from enum import StrEnum
-from typing import TYPE_CHECKING, Literal, Self
+from typing import TYPE_CHECKING, Literal
 
+from raftsched.client.enums.policies import Backoff as Backoff
+from raftsched.client.enums.policies import CatchUpPolicy as CatchUpPolicy
+from raftsched.client.enums.policies import DependencyRule as DependencyRule
+from raftsched.client.enums.policies import IfRunning as IfRunning
+from raftsched.client.enums.policies import IfWaiting as IfWaiting
+from raftsched.client.enums.policies import JitterMode as JitterMode
+from raftsched.client.enums.policies import OverlapPolicy as OverlapPolicy
 from raftsched.client.errors import InvalidField
 from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.frozen import frozen
 
-
-class Backoff(StrEnum):
-    """How the retry delay grows from attempt to attempt."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    EXPONENTIAL = "EXPONENTIAL"
-    FIXED = "FIXED"
-    LINEAR = "LINEAR"
-
-
-class JitterMode(StrEnum):
-    """The direction in which jitter moves an occurrence from its scheduled time. AFTER only delays it."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    AFTER = "AFTER"
-    AROUND = "AROUND"  # Earlier or later, by an offset that is fixed for each job.
-
-
-class OverlapPolicy(StrEnum):
-    """What happens to an occurrence that comes due while the job has an unfinished execution.
-
-    * SKIP: the occurrence is recorded as skipped.
-    * ALLOW: it runs concurrently.
-    * QUEUE: it waits until the unfinished execution ends.
-    * REPLACE: it runs, and the unfinished execution is cancelled.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SKIP = "SKIP"
-    ALLOW = "ALLOW"
-    QUEUE = "QUEUE"
-    REPLACE = "REPLACE"
-
-
-class _AnyCase(StrEnum):
-    @classmethod
-    def _missing_(cls, value: object) -> Self | None:
-        return cls.__members__.get(str(value).upper())
-
-
-class IfWaiting(_AnyCase):
-    """What a send does if a job with its job key waits. The send is merged into that job in both cases.
-
-    * REPLACE: the job keeps its id, and gets the new payload, time, labels and settings.
-    * KEEP: the job stays as it is.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    REPLACE = "REPLACE"
-    KEEP = "KEEP"
-
-
-class IfRunning(_AnyCase):
-    """What a send does if a job with its job key has begun. That includes a job between two attempts.
-
-    * QUEUE: the new job waits until that job has ended.
-    * SKIP: no job is created. Unless another job waits, the send is merged into the job that has begun.
-    * REPLACE: the job that has begun is cancelled.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    QUEUE = "QUEUE"
-    SKIP = "SKIP"
-    REPLACE = "REPLACE"
-
-
 IfWaitingChoice = IfWaiting | Literal["replace", "keep"]
 IfRunningChoice = IfRunning | Literal["queue", "skip", "replace"]
-
-
-class CatchUpPolicy(StrEnum):
-    """Which occurrences run after several were missed, for example during an outage or a pause.
-
-    * LATEST: only the most recent one.
-    * ALL: all of them, up to `catch_up_limit`.
-    * NONE: none, except that the most recent one runs if it is within `catch_up_window` and was not missed during a
-      pause.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    LATEST = "LATEST"
-    ALL = "ALL"
-    NONE = "NONE"
-
-
-class DependencyRule(StrEnum):
-    """The condition on its upstreams under which a dependent job runs.
-
-    A cancelled upstream counts as skipped, which is neither a success nor a failure.
-
-    * ALL_SUCCESS: every upstream has succeeded.
-    * ALL_DONE: every upstream has finished, with any outcome.
-    * ANY_SUCCESS: at least one upstream has succeeded.
-    * NONE_FAILED: every upstream has succeeded or was skipped.
-    * ANY_FAILED: at least one upstream has failed. No job can depend on such an error step. Needs cluster level 4.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    ALL_SUCCESS = "ALL_SUCCESS"
-    ALL_DONE = "ALL_DONE"
-    ANY_SUCCESS = "ANY_SUCCESS"
-    NONE_FAILED = "NONE_FAILED"
-    ANY_FAILED = "ANY_FAILED"
 
 
 @frozen()

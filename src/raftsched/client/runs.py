@@ -1,26 +1,11 @@
 """Summaries of a job's recent runs, as found in `Job.last_run` and `Job.recent_runs`."""
 
 from datetime import datetime
-from enum import StrEnum
 
+from raftsched.client.enums.runs import RunOutcome as RunOutcome
 from raftsched.client.messages.fields import enum_value, optional_time, time_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import job_pb2
-
-
-class RunOutcome(StrEnum):
-    """The state of a run: a value of ExecutionState, or SKIPPED."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    PENDING = "PENDING"
-    LEASED = "LEASED"
-    RUNNING = "RUNNING"
-    SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"
-    DEAD_LETTER = "DEAD_LETTER"
-    CANCELLED = "CANCELLED"
-    SNOOZED = "SNOOZED"
-    SKIPPED = "SKIPPED"
 
 
 @frozen(kw_only=True)

@@ -3,34 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import KW_ONLY
 from datetime import date, datetime
-from enum import StrEnum
 
+from raftsched.client.enums.schedules import CalendarRule as CalendarRule
+from raftsched.client.enums.schedules import FoldPolicy as FoldPolicy
+from raftsched.client.enums.schedules import GapPolicy as GapPolicy
 from raftsched.client.messages.frozen import frozen
-
-
-class GapPolicy(StrEnum):
-    """What happens to a tick at a fixed local time that does not exist because the clocks go forward."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SHIFT = "SHIFT"  # The tick fires at the first instant after the gap.
-    SKIP = "SKIP"
-
-
-class FoldPolicy(StrEnum):
-    """When a tick fires whose fixed local time occurs twice because the clocks go back."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    FIRST = "FIRST"
-    LAST = "LAST"
-    BOTH = "BOTH"
-
-
-class CalendarRule(StrEnum):
-    """What happens to a tick that falls on a calendar's dates or in its windows."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    EXCLUDE = "EXCLUDE"  # The tick is dropped.
-    NEXT_OPEN_DAY = "NEXT_OPEN_DAY"  # The tick moves to the same time on the next day that is not excluded.
 
 
 @frozen()

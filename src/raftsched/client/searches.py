@@ -2,22 +2,13 @@
 
 from dataclasses import field
 from datetime import datetime
-from enum import StrEnum
 
+from raftsched.client.enums.searches import JobOrder as JobOrder
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import Execution
 from raftsched.v1 import execution_pb2
-
-
-class JobOrder(StrEnum):
-    """The order of a list of jobs."""
-
-    UNSPECIFIED = "UNSPECIFIED"  # The same as OLDEST.
-    OLDEST = "OLDEST"
-    NEWEST = "NEWEST"
-    NEXT_RUN = "NEXT_RUN"  # By next run time. Jobs without a next run come last.
 
 
 @frozen(kw_only=True)

@@ -6,9 +6,15 @@ All of them are immutable. Returned times are timezone-aware datetimes in UTC, a
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, field
 from datetime import datetime, timedelta
-from enum import StrEnum
 from typing import Any, Protocol
 
+from raftsched.client.enums.values import AttemptOutcome as AttemptOutcome
+from raftsched.client.enums.values import ExecutionCause as ExecutionCause
+from raftsched.client.enums.values import ExecutionState as ExecutionState
+from raftsched.client.enums.values import JobState as JobState
+from raftsched.client.enums.values import LimitScope as LimitScope
+from raftsched.client.enums.values import SkipReason as SkipReason
+from raftsched.client.enums.values import UpstreamState as UpstreamState
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import Backoff as Backoff
 from raftsched.client.policies import CatchUpPolicy as CatchUpPolicy
@@ -28,84 +34,6 @@ class JobHandle(Protocol):
 
     @property
     def job_id(self) -> int: ...
-
-
-class JobState(StrEnum):
-    """The state of a job. SUCCEEDED and DEAD_LETTER apply only to one-off jobs, and mirror their execution."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SCHEDULED = "SCHEDULED"  # The job is waiting for its next occurrence.
-    ACTIVE = "ACTIVE"  # A one-off job whose execution is pending, leased, running or waiting for a retry.
-    SUCCEEDED = "SUCCEEDED"
-    DEAD_LETTER = "DEAD_LETTER"
-    CANCELLED = "CANCELLED"
-    COMPLETED = "COMPLETED"  # The schedule has ended, or the job has run `max_runs` times.
-    PAUSED = "PAUSED"  # The job does not fire until it is resumed.
-    BLOCKED = "BLOCKED"  # The job is waiting for its upstream jobs.
-    # The job's dependency rule cannot be met, unless an upstream's dead letter is replayed.
-    UPSTREAM_FAILED = "UPSTREAM_FAILED"
-    # The job has the rule ANY_FAILED, and its upstreams have ended without a failure for it to handle.
-    NOT_NEEDED = "NOT_NEEDED"
-
-
-class ExecutionState(StrEnum):
-    """The state of an execution."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    PENDING = "PENDING"
-    LEASED = "LEASED"
-    RUNNING = "RUNNING"
-    SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"  # The last attempt failed, and the execution is waiting for its retry.
-    DEAD_LETTER = "DEAD_LETTER"
-    CANCELLED = "CANCELLED"
-    SNOOZED = "SNOOZED"  # The handler or the job key postponed the execution, without using an attempt.
-
-
-class AttemptOutcome(StrEnum):
-    """How an attempt ended; UNSPECIFIED while it is in progress."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"
-    LEASE_LOST = "LEASE_LOST"
-    TIMED_OUT = "TIMED_OUT"
-    SNOOZED = "SNOOZED"  # A snooze does not count towards `max_attempts`.
-
-
-class ExecutionCause(StrEnum):
-    """The event that started an execution."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SCHEDULE = "SCHEDULE"
-    TRIGGER = "TRIGGER"
-    BACKFILL = "BACKFILL"
-    REPLAY = "REPLAY"
-    DEPENDENCY = "DEPENDENCY"
-
-
-class SkipReason(StrEnum):
-    """Why an occurrence did not run.
-
-    * OVERLAP, CATCH_UP: the job's overlap policy or catch-up policy skipped it.
-    * CANCELLED, PAUSED: the job was cancelled or paused.
-    * START_DEADLINE: it did not start within the job's `start_deadline`.
-    * CALENDAR: a calendar excluded it.
-    * UPDATED: the schedule was changed before it came due.
-    * UPSTREAM: the dependency rule could not be met, or an upstream had no execution for that time.
-    * NOT_NEEDED: the job has the rule ANY_FAILED, and no upstream failed for that time.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    OVERLAP = "OVERLAP"
-    CATCH_UP = "CATCH_UP"
-    CANCELLED = "CANCELLED"
-    PAUSED = "PAUSED"
-    START_DEADLINE = "START_DEADLINE"
-    CALENDAR = "CALENDAR"
-    UPDATED = "UPDATED"
-    UPSTREAM = "UPSTREAM"
-    NOT_NEEDED = "NOT_NEEDED"
 
 
 @frozen()
@@ -468,24 +396,6 @@ class Triggered:
     skipped: bool
 
 
-class UpstreamState(StrEnum):
-    """The outcome of an upstream job, at the time when the downstream execution was leased.
-
-    * SUCCEEDED: its execution succeeded.
-    * FAILED: its execution became a dead letter.
-    * UPSTREAM_FAILED: it never ran, because its own dependency rule could not be met.
-    * SKIPPED: it was cancelled, deleted or skipped.
-    * UNFINISHED: it has not finished yet, which the rules ANY_SUCCESS and ANY_FAILED allow.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"
-    UPSTREAM_FAILED = "UPSTREAM_FAILED"
-    SKIPPED = "SKIPPED"
-    UNFINISHED = "UNFINISHED"
-
-
 @frozen(kw_only=True)
 class Upstream:
     """An upstream job of the running execution, with its outcome. See `Context.upstreams`."""
@@ -586,15 +496,6 @@ class DeadLetter:
     handler: str
     job_name: str
     dead_time: datetime | None
-
-
-class LimitScope(StrEnum):
-    """What a limit applies to."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    QUEUE = "QUEUE"
-    TENANT = "TENANT"
-    HANDLER = "HANDLER"
 
 
 @frozen(kw_only=True)

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from enum import StrEnum
 
+from raftsched.client.enums.workflow_values import RunState as RunState
+from raftsched.client.enums.workflow_values import WorkflowState as WorkflowState
 from raftsched.client.messages.convert import execution_value
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import duration_value, enum_value
@@ -11,50 +12,6 @@ from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import DependencyRule
 from raftsched.client.values import Execution, SkipReason
 from raftsched.v1 import workflow_pb2
-
-
-class WorkflowState(StrEnum):
-    """The state of a workflow.
-
-    * SCHEDULED: a step without upstreams is waiting for its next scheduled time.
-    * ACTIVE: no further run will start, but the newest run is still in progress.
-    * COMPLETED: no further run will start, and the newest run has finished.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SCHEDULED = "SCHEDULED"
-    ACTIVE = "ACTIVE"
-    PAUSED = "PAUSED"
-    COMPLETED = "COMPLETED"
-    CANCELLED = "CANCELLED"
-
-
-class RunState(StrEnum):
-    """The state of a workflow run, or of one step in it.
-
-    * WAITING: the step is waiting for its time, for its upstreams, or for an earlier execution to finish.
-    * PENDING: the execution is waiting for a worker.
-    * RETRYING: the execution is waiting for its next attempt.
-    * FAILED: the execution is a dead letter.
-    * UPSTREAM_FAILED: the step's dependency rule cannot be met.
-    * PAUSED: the step would be WAITING, but is paused.
-    * NO_RECORD: the run never reached the step, or retention has removed the record.
-    * NOT_NEEDED: the step has the rule ANY_FAILED, and no upstream failed. The run can still succeed.
-    """
-
-    UNSPECIFIED = "UNSPECIFIED"
-    WAITING = "WAITING"
-    PENDING = "PENDING"
-    RUNNING = "RUNNING"
-    RETRYING = "RETRYING"
-    SUCCEEDED = "SUCCEEDED"
-    FAILED = "FAILED"
-    UPSTREAM_FAILED = "UPSTREAM_FAILED"
-    SKIPPED = "SKIPPED"
-    CANCELLED = "CANCELLED"
-    PAUSED = "PAUSED"
-    NO_RECORD = "NO_RECORD"
-    NOT_NEEDED = "NOT_NEEDED"
 
 
 @frozen(kw_only=True)

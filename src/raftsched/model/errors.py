@@ -41,6 +41,9 @@ class RaftschedError(Exception):
         return f"{self.field}: {self.message}" if self.field else self.message
 
 
+# Generated from proto/python.toml by proto/generate.py. DO NOT EDIT from here to the end marker!
+
+
 class InvalidField(RaftschedError):
     """A field's value is not allowed."""
 
@@ -51,12 +54,14 @@ class InvalidField(RaftschedError):
 class DependencyCycle(InvalidField):
     """The dependencies of these jobs form a cycle."""
 
+    code = Code.INVALID_ARGUMENT
     reason = "DEPENDENCY_CYCLE"
 
 
 class UnknownNode(InvalidField):
     """The workflow has no node of that name."""
 
+    code = Code.INVALID_ARGUMENT
     reason = "UNKNOWN_NODE"
 
 
@@ -193,13 +198,6 @@ class BulkActionNotFound(RaftschedError):
     reason = "BULK_ACTION_NOT_FOUND"
 
 
-class TooManyBulkActions(RaftschedError):
-    """Too many bulk actions are running; wait for one to end, or cancel one."""
-
-    code = Code.FAILED_PRECONDITION
-    reason = "TOO_MANY_BULK_ACTIONS"
-
-
 class BackfillNotFound(RaftschedError):
     """There is no such backfill."""
 
@@ -242,13 +240,6 @@ class CalendarInUse(RaftschedError):
     reason = "CALENDAR_IN_USE"
 
 
-class CalendarChanged(RaftschedError):
-    """The calendar was changed by somebody else meanwhile; try again."""
-
-    code = Code.ABORTED
-    reason = "CALENDAR_CHANGED"
-
-
 class NotDeadLetter(RaftschedError):
     """The execution is not a dead letter."""
 
@@ -261,13 +252,6 @@ class NoRetryWaiting(RaftschedError):
 
     code = Code.FAILED_PRECONDITION
     reason = "NO_RETRY_WAITING"
-
-
-class IllegalTransition(RaftschedError):
-    """The execution's current state does not allow this event."""
-
-    code = Code.FAILED_PRECONDITION
-    reason = "ILLEGAL_TRANSITION"
 
 
 class Unauthenticated(RaftschedError):
@@ -298,13 +282,6 @@ class TooManyRequests(RaftschedError):
     reason = "OVERLOADED"
 
 
-class DiskFull(RaftschedError):
-    """This node's disk has no space for the request: free some space, or use another node."""
-
-    code = Code.RESOURCE_EXHAUSTED
-    reason = "DISK_FULL"
-
-
 class DisksNearlyFull(RaftschedError):
     """The nodes' disks are nearly full, so new work is refused: delete jobs, or free disk space."""
 
@@ -324,20 +301,6 @@ class OutcomeUnknown(RaftschedError):
 
     code = Code.UNAVAILABLE
     reason = "OUTCOME_UNKNOWN"
-
-
-class ReadTimeout(RaftschedError):
-    """This node did not catch up in time. Read again, from another node, or without min_index."""
-
-    code = Code.DEADLINE_EXCEEDED
-    reason = "READ_TIMEOUT"
-
-
-class ClockUnsure(RaftschedError):
-    """This node has not checked its clock yet, so it does not know when jobs are due; use another node, or retry."""
-
-    code = Code.UNAVAILABLE
-    reason = "CLOCK_UNSURE"
 
 
 class NodeDraining(RaftschedError):
@@ -366,6 +329,65 @@ class NotAMember(RaftschedError):
 
     code = Code.UNAVAILABLE
     reason = "NOT_A_MEMBER"
+
+
+class LeaseOver(RaftschedError):
+    """The execution is not leased under that token any more: another run of it may have begun."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "LEASE_OVER"
+
+
+class KeyNotOwned(RaftschedError):
+    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "KEY_NOT_OWNED"
+
+
+# End of the generated part.
+
+
+class TooManyBulkActions(RaftschedError):
+    """Too many bulk actions are running; wait for one to end, or cancel one."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "TOO_MANY_BULK_ACTIONS"
+
+
+class CalendarChanged(RaftschedError):
+    """The calendar was changed by somebody else meanwhile; try again."""
+
+    code = Code.ABORTED
+    reason = "CALENDAR_CHANGED"
+
+
+class IllegalTransition(RaftschedError):
+    """The execution's current state does not allow this event."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "ILLEGAL_TRANSITION"
+
+
+class DiskFull(RaftschedError):
+    """This node's disk has no space for the request: free some space, or use another node."""
+
+    code = Code.RESOURCE_EXHAUSTED
+    reason = "DISK_FULL"
+
+
+class ReadTimeout(RaftschedError):
+    """This node did not catch up in time. Read again, from another node, or without min_index."""
+
+    code = Code.DEADLINE_EXCEEDED
+    reason = "READ_TIMEOUT"
+
+
+class ClockUnsure(RaftschedError):
+    """This node has not checked its clock yet, so it does not know when jobs are due; use another node, or retry."""
+
+    code = Code.UNAVAILABLE
+    reason = "CLOCK_UNSURE"
 
 
 class MemberExists(RaftschedError):
@@ -408,20 +430,6 @@ class CannotLead(RaftschedError):
 
     code = Code.FAILED_PRECONDITION
     reason = "CANNOT_LEAD"
-
-
-class LeaseOver(RaftschedError):
-    """The execution is not leased under that token any more: another run of it may have begun."""
-
-    code = Code.FAILED_PRECONDITION
-    reason = "LEASE_OVER"
-
-
-class KeyNotOwned(RaftschedError):
-    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
-
-    code = Code.FAILED_PRECONDITION
-    reason = "KEY_NOT_OWNED"
 
 
 class HelloTimeout(RaftschedError):

@@ -27,9 +27,9 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_TOO_MANY_DEAD_LETTERS: _ClassVar[AlertKind]
     ALERT_KIND_NODE_DOWN: _ClassVar[AlertKind]
     ALERT_KIND_NODE_BEHIND: _ClassVar[AlertKind]
+    ALERT_KIND_GRANT_EXPIRING: _ClassVar[AlertKind]
     ALERT_KIND_CLOCK: _ClassVar[AlertKind]
     ALERT_KIND_NO_QUORUM: _ClassVar[AlertKind]
-    ALERT_KIND_GRANT_EXPIRING: _ClassVar[AlertKind]
     ALERT_KIND_CREDENTIAL_UNUSABLE: _ClassVar[AlertKind]
 
 class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
@@ -69,9 +69,9 @@ ALERT_KIND_NO_NEW_WORK: AlertKind
 ALERT_KIND_TOO_MANY_DEAD_LETTERS: AlertKind
 ALERT_KIND_NODE_DOWN: AlertKind
 ALERT_KIND_NODE_BEHIND: AlertKind
+ALERT_KIND_GRANT_EXPIRING: AlertKind
 ALERT_KIND_CLOCK: AlertKind
 ALERT_KIND_NO_QUORUM: AlertKind
-ALERT_KIND_GRANT_EXPIRING: AlertKind
 ALERT_KIND_CREDENTIAL_UNUSABLE: AlertKind
 ALERT_END_UNSPECIFIED: AlertEnd
 ALERT_END_JOB_SUCCEEDED: AlertEnd

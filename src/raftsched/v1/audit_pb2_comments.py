@@ -6,6 +6,7 @@ COMMENTS = {
     'raftsched.v1.Caller.name': "The caller's name; empty for an anonymous caller. The next field says how the name was authenticated.",
     'raftsched.v1.Caller.stated_name': 'The name that the client stated in addition to its certificate or token. It is not verified.',
     'raftsched.v1.Caller.address': 'The IP address that the call came from.',
+    'raftsched.v1.CallerProof': "How a caller's name was authenticated.",
     'raftsched.v1.CallerProof.CALLER_PROOF_UNSPECIFIED': 'The caller is anonymous.',
     'raftsched.v1.CallerProof.CALLER_PROOF_STATED': 'The client has only stated the name. It is not verified.',
     'raftsched.v1.CallerProof.CALLER_PROOF_CERTIFICATE': "The name is the subject of the client's certificate.",

@@ -26,6 +26,7 @@ COMMENTS = {
     'raftsched.v1.BulkAction.refusals': 'The first 20 refusals.',
     'raftsched.v1.BulkAction.progress': 'An estimate from 0 to 1. It is based on `expected` if that is set, and otherwise on the range of ids scanned so far.',
     'raftsched.v1.DueJobs': 'Selects the jobs in a range of ids that were due at due_time and had not fired.',
+    'raftsched.v1.BulkState': 'The state of a bulk action.',
     'raftsched.v1.BulkRefusal.id': "The id of a job or of an execution, depending on the action's kind.",
     'raftsched.v1.BulkRefusal.reason': 'The error reason that the same operation on this item alone would have returned, such as "JOB_RUNNING".',
     'raftsched.v1.BulkRefusal.message': 'A human-readable description.',

@@ -58,11 +58,11 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     ALARM_KIND_UNSPECIFIED: _ClassVar[AlarmKind]
+    ALARM_KIND_CLOCK: _ClassVar[AlarmKind]
     ALARM_KIND_DEAD_LETTERS: _ClassVar[AlarmKind]
     ALARM_KIND_DISK: _ClassVar[AlarmKind]
-    ALARM_KIND_NO_NEW_WORK: _ClassVar[AlarmKind]
     ALARM_KIND_NODE_BEHIND: _ClassVar[AlarmKind]
-    ALARM_KIND_CLOCK: _ClassVar[AlarmKind]
+    ALARM_KIND_NO_NEW_WORK: _ClassVar[AlarmKind]
 
 class NodeHealth(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -122,11 +122,11 @@ HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
 HEALTH_PROBLEM_KIND_NODE_OVERLOADED: HealthProblemKind
 ALARM_KIND_UNSPECIFIED: AlarmKind
+ALARM_KIND_CLOCK: AlarmKind
 ALARM_KIND_DEAD_LETTERS: AlarmKind
 ALARM_KIND_DISK: AlarmKind
-ALARM_KIND_NO_NEW_WORK: AlarmKind
 ALARM_KIND_NODE_BEHIND: AlarmKind
-ALARM_KIND_CLOCK: AlarmKind
+ALARM_KIND_NO_NEW_WORK: AlarmKind
 NODE_HEALTH_UNSPECIFIED: NodeHealth
 NODE_HEALTH_SERVING: NodeHealth
 NODE_HEALTH_NO_QUORUM: NodeHealth

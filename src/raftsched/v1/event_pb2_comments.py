@@ -2,6 +2,7 @@
 COMMENTS = {
     'raftsched.v1.EventService': 'The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.',
     'raftsched.v1.EventService.WatchEvents': "Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another batch follows at least every 5 seconds, and is empty if nothing matched.\n\nThe stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with FEED_POSITION_LOST when the events after the reader's position are no longer kept.",
+    'raftsched.v1.EventType': 'The change that an event reports.',
     'raftsched.v1.EventType.EVENT_TYPE_EXECUTION_PENDING': 'The execution has entered the ExecutionState of the same name and number.',
     'raftsched.v1.EventType.EVENT_TYPE_EXECUTION_RUNNING': 'Only runs that last longer than half a second are recorded as running.',
     'raftsched.v1.EventType.EVENT_TYPE_EXECUTION_REPLAYED': 'A dead letter was replayed or discarded.',

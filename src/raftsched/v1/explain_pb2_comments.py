@@ -15,7 +15,7 @@ COMMENTS = {
     'raftsched.v1.Explanation.blocking_job_ids': 'Up to 10 blocking jobs: the upstreams, or the jobs that use up a limit or a concurrency key.',
     'raftsched.v1.Explanation.blocking_execution_ids': 'Up to 10 blocking executions.',
     'raftsched.v1.Explanation.error': 'The stored error of a failure, and its class.',
-    'raftsched.v1.ExplainReason': 'Reasons keep their meaning. Later releases may add more.',
+    'raftsched.v1.ExplainReason': 'The stable, machine-readable reason of an explanation. Later releases may add reasons, which the Python SDK reads as UNSPECIFIED.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NO_QUORUM': 'The responding node cannot reach a majority.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_DISKS_FULL': 'The disks are nearly full, so calls that add work are refused.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_CLOCK_AHEAD': "The replicated clock is ahead of the nodes' clocks, and stands still.",

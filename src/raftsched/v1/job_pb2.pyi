@@ -87,8 +87,8 @@ class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_STATE_SUCCEEDED: _ClassVar[JobState]
     JOB_STATE_DEAD_LETTER: _ClassVar[JobState]
     JOB_STATE_CANCELLED: _ClassVar[JobState]
-    JOB_STATE_PAUSED: _ClassVar[JobState]
     JOB_STATE_COMPLETED: _ClassVar[JobState]
+    JOB_STATE_PAUSED: _ClassVar[JobState]
     JOB_STATE_BLOCKED: _ClassVar[JobState]
     JOB_STATE_UPSTREAM_FAILED: _ClassVar[JobState]
     JOB_STATE_NOT_NEEDED: _ClassVar[JobState]
@@ -169,8 +169,8 @@ JOB_STATE_ACTIVE: JobState
 JOB_STATE_SUCCEEDED: JobState
 JOB_STATE_DEAD_LETTER: JobState
 JOB_STATE_CANCELLED: JobState
-JOB_STATE_PAUSED: JobState
 JOB_STATE_COMPLETED: JobState
+JOB_STATE_PAUSED: JobState
 JOB_STATE_BLOCKED: JobState
 JOB_STATE_UPSTREAM_FAILED: JobState
 JOB_STATE_NOT_NEEDED: JobState

@@ -4,6 +4,7 @@ COMMENTS = {
     'raftsched.v1.LimitService.PutLimit': "Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing leases stay, and a rate limit's token bucket is not refilled.",
     'raftsched.v1.LimitService.ListLimits': 'Lists limits by scope and name, each with its current number of leases.',
     'raftsched.v1.LimitService.DeleteLimit': 'Deletes a limit. Safe to repeat.',
+    'raftsched.v1.LimitScope': 'What a limit applies to.',
     'raftsched.v1.Limit.name': 'The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces. From cluster level 4 on, the tenant "*" is the default: each named tenant without a limit of its own gets this concurrency, rate, burst and weight for itself.',
     'raftsched.v1.Limit.concurrency': 'The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.',
     'raftsched.v1.Limit.rate_per_s': 'The average number of executions leased per second: 0.001–1,000,000, in steps of 0.001; unlimited when 0. In any k seconds, at most burst + k × rate_per_s are leased.',

@@ -51,7 +51,7 @@ COMMENTS = {
     'raftsched.v1.UpstreamState.UPSTREAM_STATE_FAILED': "The upstream's execution became a dead letter.",
     'raftsched.v1.UpstreamState.UPSTREAM_STATE_UPSTREAM_FAILED': 'The upstream never ran, because its own rule could not be met.',
     'raftsched.v1.UpstreamState.UPSTREAM_STATE_SKIPPED': 'The upstream was cancelled, deleted or skipped.',
-    'raftsched.v1.UpstreamState.UPSTREAM_STATE_UNFINISHED': 'The upstream has not ended, which ANY_SUCCESS allows.',
+    'raftsched.v1.UpstreamState.UPSTREAM_STATE_UNFINISHED': 'The upstream has not ended, which the rules ANY_SUCCESS and ANY_FAILED allow.',
     'raftsched.v1.JobKind': 'Settings that many jobs share.',
     'raftsched.v1.JobKind.run_timeout_ms': '0: none.',
     'raftsched.v1.LeasedExecutions': 'A part of one LeaseBatch.',

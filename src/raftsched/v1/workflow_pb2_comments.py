@@ -28,6 +28,7 @@ COMMENTS = {
     'raftsched.v1.Workflow.schedule': "The roots' schedule; unset for a one-off workflow.",
     'raftsched.v1.Workflow.cron_words': 'See Job.cron_words.',
     'raftsched.v1.Workflow.last_run': 'The newest run; unset before the first.',
+    'raftsched.v1.WorkflowState': 'The state of a workflow.',
     'raftsched.v1.WorkflowState.WORKFLOW_STATE_SCHEDULED': 'A root step waits for its scheduled time.',
     'raftsched.v1.WorkflowState.WORKFLOW_STATE_ACTIVE': 'No further run will begin, and the last run is in progress.',
     'raftsched.v1.WorkflowState.WORKFLOW_STATE_COMPLETED': 'No further run will begin, and the last run has ended.',

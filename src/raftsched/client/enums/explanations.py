@@ -1,0 +1,96 @@
+# Generated from the .proto files by proto/generate.py. DO NOT EDIT!
+from enum import StrEnum
+
+
+class ExplainReason(StrEnum):
+    """The stable, machine-readable reason of an explanation. Later releases may add reasons, which the Python SDK reads
+    as UNSPECIFIED.
+
+    * NO_QUORUM: The responding node cannot reach a majority.
+    * DISKS_FULL: The disks are nearly full, so calls that add work are refused.
+    * CLOCK_AHEAD: The replicated clock is ahead of the nodes' clocks, and stands still.
+    * NODE_OVERLOADED: Ready or due work waits while a node cannot keep up with its workers, so more workers would not
+      help. Since 0.5.0.
+    * QUEUE_PAUSED: The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its
+      queue is paused.
+    * NO_HANDLER: Workers serve the queue, but none has the handler.
+    * WORKERS_DRAINING: All suitable workers are shutting down.
+    * LIMIT_FULL: The concurrency limit of a queue, tenant or handler is reached.
+    * SUSPECTED: Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
+    * WORKERS_BUSY: The queue's workers are busy with other executions; there is no other obstacle.
+    * IDLE: The queue has no ready or running executions.
+    * RUNNING: The reasons from here to CANCELLED give the state of an execution that is not ready. This one means that
+      it is running.
+    * BACKOFF: An attempt failed, and the next waits for its backoff.
+    * FAILED: The execution became a dead letter.
+    * CANCELLED: The job or the execution was cancelled.
+    * WAITS_FOR_CHILDREN: The execution is suspended until its children have ended, or until a signal comes. Since
+      0.4.0.
+    * WAITS_FOR_KEY: Another job with the same job key has begun, and must end first. Since 0.4.0.
+    * MERGED: Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
+    * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one
+      means that the job is not due yet.
+    * JITTER: The scheduled time has come, but the job's jitter delays it.
+    * FIRE_BACKLOG: The job is due, and the cluster has not fired it yet.
+    * CATCHING_UP: Missed occurrences run one catch_up_interval apart.
+    * AWAITING_TICKS: The leader has not computed the next tick yet.
+    * COMPLETED: The schedule has ended, or the job has run max_runs times.
+    * NOT_NEEDED: The job has the rule ANY_FAILED, and no upstream failed.
+    * OVERLAP: An earlier run was unfinished, so the occurrence waits or was skipped.
+    * MISSED: The cluster was down or behind, and the catch-up policy skipped the occurrence.
+    * NOT_SCHEDULED: The reasons from here on explain why a schedule has no tick at the expected time. This one means
+      that the schedule does not include that time.
+    * EXCLUDED: An exclude expression covers the time.
+    * CLOCK_CHANGE: The time did not exist, because the clocks went forward.
+    * NO_RECORD: No record of that time is kept, or the search did not reach it.
+    """
+
+    __module__ = "raftsched.client.explanations"
+
+    UNSPECIFIED = "UNSPECIFIED"
+    NO_QUORUM = "NO_QUORUM"
+    DISKS_FULL = "DISKS_FULL"
+    CLOCK_AHEAD = "CLOCK_AHEAD"
+    NODE_OVERLOADED = "NODE_OVERLOADED"
+    QUEUE_PAUSED = "QUEUE_PAUSED"
+    NO_WORKER = "NO_WORKER"
+    NO_HANDLER = "NO_HANDLER"
+    WORKERS_DRAINING = "WORKERS_DRAINING"
+    LIMIT_FULL = "LIMIT_FULL"
+    RATE_LIMITED = "RATE_LIMITED"
+    CONCURRENCY_KEY_TAKEN = "CONCURRENCY_KEY_TAKEN"
+    SUSPECTED = "SUSPECTED"
+    HIGHER_PRIORITY_FIRST = "HIGHER_PRIORITY_FIRST"
+    WORKERS_BUSY = "WORKERS_BUSY"
+    IDLE = "IDLE"
+    RUNNING = "RUNNING"
+    BACKOFF = "BACKOFF"
+    SNOOZED = "SNOOZED"
+    SUCCEEDED = "SUCCEEDED"
+    FAILED = "FAILED"
+    CANCELLED = "CANCELLED"
+    WAITS_FOR_CHILDREN = "WAITS_FOR_CHILDREN"
+    WAITS_FOR_SIGNAL = "WAITS_FOR_SIGNAL"
+    WAITS_FOR_KEY = "WAITS_FOR_KEY"
+    MERGED = "MERGED"
+    NOT_DUE = "NOT_DUE"
+    JITTER = "JITTER"
+    FIRE_BACKLOG = "FIRE_BACKLOG"
+    CATCHING_UP = "CATCHING_UP"
+    AWAITING_TICKS = "AWAITING_TICKS"
+    JOB_PAUSED = "JOB_PAUSED"
+    COMPLETED = "COMPLETED"
+    UPSTREAM_UNFINISHED = "UPSTREAM_UNFINISHED"
+    UPSTREAM_FAILED = "UPSTREAM_FAILED"
+    NOT_NEEDED = "NOT_NEEDED"
+    OVERLAP = "OVERLAP"
+    MISSED = "MISSED"
+    START_DEADLINE = "START_DEADLINE"
+    SCHEDULE_CHANGED = "SCHEDULE_CHANGED"
+    NOT_SCHEDULED = "NOT_SCHEDULED"
+    CALENDAR_MOVED = "CALENDAR_MOVED"
+    CALENDAR_EXCLUDED = "CALENDAR_EXCLUDED"
+    EXCLUDED = "EXCLUDED"
+    CLOCK_CHANGE = "CLOCK_CHANGE"
+    NOT_CREATED_YET = "NOT_CREATED_YET"
+    NO_RECORD = "NO_RECORD"

@@ -1,0 +1,45 @@
+# Generated from the .proto files by proto/generate.py. DO NOT EDIT!
+from enum import StrEnum
+
+
+class Verdict(StrEnum):
+    """The overall health.
+
+    * UNKNOWN: No problem was found, but the check stopped before it had scanned everything.
+    """
+
+    __module__ = "raftsched.client.health"
+
+    UNSPECIFIED = "UNSPECIFIED"
+    HEALTHY = "HEALTHY"
+    UNHEALTHY = "UNHEALTHY"
+    UNKNOWN = "UNKNOWN"
+
+
+class HealthProblemKind(StrEnum):
+    """What a health problem is about.
+
+    * NODE: A member is not connected, or not SERVING.
+    * ALARM: An alarm of the cluster, such as a full disk.
+    * CHANNEL: The latest attempt to deliver a message to an alert channel failed.
+    * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
+    * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
+    * FAILING: Jobs are being retried, or have a dead letter and no success since.
+    * DEAD_LETTERS: Executions have failed permanently.
+    * ALERT: A rule has open alerts.
+    * NODE_OVERLOADED: A member cannot keep up with its workers, so more workers would not help. It is still SERVING.
+      Since 0.5.0.
+    """
+
+    __module__ = "raftsched.client.health"
+
+    UNSPECIFIED = "UNSPECIFIED"
+    NODE = "NODE"
+    ALARM = "ALARM"
+    CHANNEL = "CHANNEL"
+    NO_WORKER = "NO_WORKER"
+    NO_HANDLER = "NO_HANDLER"
+    FAILING = "FAILING"
+    DEAD_LETTERS = "DEAD_LETTERS"
+    ALERT = "ALERT"
+    NODE_OVERLOADED = "NODE_OVERLOADED"
