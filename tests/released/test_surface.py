@@ -26,6 +26,11 @@ INTERNAL_RENAMES = {
     r"\bholds_level\b": "pins_level",
     r"\bbool damaged\b": "bool corrupt",
     r"\blittle_room\b": "low_space_bytes",
+    r"\bBulkStep\b": "BulkSlice",
+    r"\bbulk_step\b": "bulk_slice",
+    r"\benum Step\b": "enum Phase",
+    r"\bStep step\b": "Phase phase",
+    r"\bSTEP_": "PHASE_",
 }
 
 
