@@ -1,20 +1,18 @@
 """A `frozen` decorator for the SDK's value classes: frozen dataclasses whose methods are compiled on first use.
 
-`dataclass` compiles six methods per class, and a program uses few of the SDK's seventy classes. Compiling them all at
-import would take a sixth of a short command's run time.
+`dataclass` compiles six methods per class, and a program uses few of the SDK's eighty classes. Compiling them all at
+import would add a tenth to a short command's run time. Importing the classes lazily saves as much, but the signatures
+of `Client` name most of them, and a finalizer that makes a call cannot import anything while Python exits.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import FrozenInstanceError, dataclass, field
 from typing import Any, TypeVar, dataclass_transform
 
 T = TypeVar("T")
 
 # The attributes that `dataclass` derives from `init`, `repr`, `eq` and `frozen`.
-_DEFERRED = (
-    *("__init__", "__repr__", "__eq__", "__hash__", "__setattr__", "__delattr__"),
-    *("__getstate__", "__setstate__", "__dataclass_params__"),
-)
+_DEFERRED = ("__init__", "__repr__", "__eq__", "__hash__", "__getstate__", "__setstate__", "__dataclass_params__")
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
@@ -31,21 +29,28 @@ def frozen(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
             Threads may run this concurrently.
             """
             twin: type = dataclass(frozen=True, slots=True, kw_only=kw_only)(type(made.__name__, (), body))
-            # A frozen dataclass's `__setattr__` and `__delattr__` refer to their class through a closure. It must point
-            # to `made`, the class that receives the methods, instead of `twin`, the ordinary dataclass.
-            for name in ("__setattr__", "__delattr__"):
-                for cell in vars(twin)[name].__closure__ or ():
-                    if cell.cell_contents is twin:
-                        cell.cell_contents = made
             for name in _DEFERRED:
                 if isinstance(vars(made)[name], _Deferred):
                     setattr(made, name, vars(twin)[name])
 
         for name in _DEFERRED:
             setattr(made, name, _Deferred(made, name, complete))
+        for name, verb in (("__setattr__", "assign to"), ("__delattr__", "delete")):
+            setattr(made, name, _guard(made, name, verb))
         return made
 
     return decorate
+
+
+def _guard(owner: Any, method: str, verb: str) -> Callable[..., None]:
+    """Returns a frozen `__setattr__` or `__delattr__`. Those of `dataclass` work only in their own class."""
+
+    def guarded(self: object, name: str, *value: object) -> None:
+        if type(self) is owner or name in owner.__slots__:
+            raise FrozenInstanceError(f"cannot {verb} field {name!r}")
+        getattr(super(owner, self), method)(name, *value)
+
+    return guarded
 
 
 class _Deferred:

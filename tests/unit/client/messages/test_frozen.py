@@ -5,7 +5,7 @@ import inspect
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import KW_ONLY, asdict, dataclass, field, make_dataclass, replace
+from dataclasses import KW_ONLY, FrozenInstanceError, asdict, dataclass, field, make_dataclass, replace
 from typing import Any
 
 import pytest
@@ -43,8 +43,7 @@ USES: dict[str, Callable[[Any], object]] = {
     "wrong arguments": lambda kind: kind(1, "Bo"),
     "wrong value": lambda kind: kind(-1),
     "assignment": lambda kind: setattr(kind.__new__(kind), "weight", 2),
-    "new attribute": lambda kind: setattr(kind(1), "colour", 2),
-    "attribute of a subclass": lambda kind: setattr(type("Big", (kind,), {})(1), "colour", 2),
+    "field of a subclass": lambda kind: setattr(type("Big", (kind,), {})(1), "weight", 2),
     "deletion": lambda kind: delattr(kind(1), "weight"),
     "signature": lambda kind: str(inspect.signature(kind)),
     "attributes": lambda kind: (dir(kind), kind.__slots__, kind.__match_args__, kind.__doc__),
@@ -72,6 +71,16 @@ def test_every_use_gives_the_outcome_of_an_ordinary_dataclass(first: str, kw_onl
     ordinary: type = dataclass(frozen=True, slots=True, kw_only=kw_only)(declared())
     for use in (USES[first], *USES.values()):
         assert outcome(use, deferred) == outcome(use, ordinary)
+
+
+def test_only_a_subclass_accepts_new_attributes() -> None:
+    """Python 3.11 raises a TypeError for both cases in a dataclass with slots, so that is no reference."""
+    kind: Any = frozen()(declared())
+    with pytest.raises(FrozenInstanceError, match="colour"):
+        kind(1).colour = 2
+    big = type("Big", (kind,), {})(1)
+    big.colour = 2
+    assert big.colour == 2
 
 
 def test_importing_the_sdk_compiles_the_methods_of_few_classes() -> None:
