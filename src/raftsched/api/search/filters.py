@@ -30,7 +30,7 @@ def check_job_filter(wanted: JobFilter) -> None:
     """Raises InvalidField if a job filter is malformed."""
     _check_shared(wanted)
     if wanted.state not in JobState.values():
-        names = ", ".join(JobState.keys()[1:])
+        names = ", ".join(sorted(JobState.keys()[1:], key=JobState.Value))
         raise InvalidField(f"{wanted.state} is not a state; the states are {names}", field="filter.state")
     _check_states(wanted.last_outcomes, "filter.last_outcomes")
 
