@@ -31,6 +31,7 @@ INTERNAL_RENAMES = {
     r"\benum Step\b": "enum Phase",
     r"\bStep step\b": "Phase phase",
     r"\bSTEP_": "PHASE_",
+    r"\bstep_ms\b": "bucket_ms",
 }
 
 
