@@ -19,10 +19,7 @@ from raftsched.store.executions.note_rows import ProgressRow
 def grant(
     context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
 ) -> list[Leased]:
-    """Returns a result for each lease block, but only on the proposer, which alone sends them to the workers.
-
-    `taken` has the records from before the lease, block after block.
-    """
+    """Stores the lease blocks. `taken` has the records from before the lease, block after block."""
     lease_blocks.add(context, taken, blocks)
     return results_of(context, taken, blocks, progress)
 
@@ -30,6 +27,7 @@ def grant(
 def results_of(
     context: ApplyContext, taken: ExecutionBatch, blocks: Sequence[NewLeaseBlock], progress: Mapping[int, ProgressRow]
 ) -> list[Leased]:
+    """Returns a result for each lease block, but only on the proposer, which alone sends them to the workers."""
     if not context.is_own:
         return []
     event_counters.leased(context, taken)

@@ -11,9 +11,7 @@ from typing import NamedTuple
 from raftsched.internal.v1.command_pb2 import Command, CreateJobs
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import (
-    retention,
-)
+from raftsched.state.commands import retention
 from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.table import APPLY, Apply
 from raftsched.state.context import ApplyContext
@@ -36,10 +34,9 @@ class Commands(NamedTuple):
     reclaim_is_due: Callable[[ApplyContext, RetentionSettings, int], bool]
 
 
-# Each of these holds at its level and at all lower ones, unless a lower level names the command again.
+# Each of these holds at its level and at all lower ones, unless a lower level names the command again. The levels
+# must descend. None means that the command does not exist.
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
-    # A node of 0.4.0 may have proposed a CreateEach that is applied only after the level has risen.
-    levels.LEVEL_5: {"create_each": apply_create_each},
     levels.LEVEL_4: {
         "lease_many": None,
         "create_many": None,
@@ -101,7 +98,8 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
 
 
 def commands_at(level: int) -> Commands:
-    functions: dict[str, Apply | None] = dict(APPLY)
+    # Every level has CreateEach, because the command of an old node may be applied after the level has risen.
+    functions: dict[str, Apply | None] = {**APPLY, "create_each": apply_create_each}
     for last, differences in UP_TO_LEVEL.items():
         if level <= last:
             functions |= differences
