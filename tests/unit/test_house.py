@@ -29,7 +29,7 @@ NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
 # The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.
 STATE_ROOMS = {
-    "machine": {"commands", "rules", "context", "scheduler", "memory", "results"},
+    "machine": {"earlier", "commands", "rules", "context", "scheduler", "memory", "results"},
     "commands": {"earlier", "rules", "context", "scheduler", "memory", "results"},
     "earlier": {"commands", "rules", "context", "scheduler", "memory", "results"},
     "rules": {"context", "scheduler", "memory", "results"},
@@ -179,23 +179,66 @@ def test_the_parts_of_state_rules_import_downwards_only(import_graph: dict[str, 
 
 
 def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_graph: dict[str, set[str]]) -> None:
-    earlier = {module for module in import_graph if module.startswith("raftsched.state.earlier")}
-    importers = {
-        module.removeprefix("raftsched.state.")
-        for module in import_graph.keys() - earlier
-        if import_graph[module] & earlier
+    earlier = {module for module in import_graph if re.match(r"raftsched\.\w+\.earlier\b", module)}
+    importers = {module for module in import_graph.keys() - earlier if import_graph[module] & earlier}
+    assert {module.removeprefix("raftsched.") for module in importers} == {
+        "state.machine",
+        "state.context",
+        "state.commands.set_level",
+        "node.engine",
+        "dispatch.worker_stream",
+        # These read old stored forms, which can exist at any level.
+        "store.executions.table",
+        "store.executions.shared_attempts",
+        "api.explain.obstacles",
     }
-    assert importers == {"context", "commands.table", "commands.set_level"}
+
+
+def level_differences() -> set[str]:
+    """The names in the table of model/levels.py, each of which has its level and a sentence."""
+    return set(re.findall(r"^(\w+) = \d+  # .+\.$", (PACKAGE / "model" / "levels.py").read_text(), re.MULTILINE))
+
+
+def test_every_check_of_the_level_names_what_differs() -> None:
+    """A level's number may only be the key of a table."""
+    source = "".join(path.read_text() for path in own_python_files("src") if path.name != "levels.py")
+    source = re.sub(r"(?m)^ +levels\.LEVEL_\d+: ", "", source)
+    assert not re.findall(r"\bLEVEL_\d.*|\blevel(?:_of\(\w+\))? (?:[<>]=?|[=!]=) \d.*", source)
+    used = set(re.findall(r"\blevels\.([A-Z_]+)\b", source))
+    assert used - {"FIRST", "LOWEST", "HIGHEST", "RELEASE_OF_LEVEL"} == level_differences()
+
+
+def test_the_hot_path_has_only_the_known_checks_of_the_level() -> None:
+    """The hot path is the files that ARCHITECTURE.md names in the life of an execution, in rounds and in batches."""
+    text = (ROOT / "ARCHITECTURE.md").read_text()
+    sections = text[text.index("## The life of one execution") : text.index("## Find a decision")]
+    files = set(re.findall(r"`(\w+/[\w/]+\.py)`", sections))
+    files |= {"state/commands/fail.py", "state/rules/executions/lease_blocks.py", "state/rules/executions/run_times.py"}
+    differences = level_differences()
+    checks = {file: differences & set(re.findall(r"levels\.(\w+)", (PACKAGE / file).read_text())) for file in files}
+    assert {file: names for file, names in checks.items() if names} == {
+        # These only keep a feature from being used before the cluster has it.
+        "api/core_gate.py": {"SPLIT_PROFILES"},
+        "api/jobs/creator.py": {"JOB_KEYS"},
+        "dispatch/worker_stream.py": {"SESSION_RESTRICTION"},
+        "node/core.py": {"RELAYED_CANCELS"},
+        # Many commands of all levels share these rules, in which earlier levels merely leave something out.
+        "state/rules/creation/new_jobs.py": {"BATCHED_SCHEDULES"},
+        "state/rules/expiry.py": {"EXPIRY_INDEX"},
+        "state/rules/occurrences/skipped.py": {"SKIPS_REACH_DOWNSTREAMS"},
+        "state/rules/retention/removal.py": {"STEP_SUCCESSORS"},
+    }
 
 
 def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
-    """The table `jobs` has only a part of each row. The other three files use only its keys, or run before level 4."""
+    """The table `jobs` has only a part of each row. The other files use only its keys, or run before level 4."""
     users = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if "tables.jobs" in path.read_text()}
     assert users == {
         "store/jobs/job_table.py",
         "state/commands/sweep.py",
         "state/rules/metrics/stored_counts.py",
         "state/earlier/fire.py",
+        "store/earlier/whole_jobs.py",
     }
 
 
