@@ -79,7 +79,7 @@ def delete_all(node: Node, job: int = 1) -> None:
 def test_a_deletion_continues_behind_every_gap(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch, ends: str, step: int
 ) -> None:
-    monkeypatch.setattr(deleting, "STEP", step)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", step)
     node.create(ticks_ms=TICKS, max_attempts=5, names=["n"])
     run(node, session, ends)
     node.reclaim_all(executions=1)
@@ -178,7 +178,7 @@ def test_retention_ignores_a_job_that_is_being_deleted(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise retention would create a gap ahead of the deletion."""
-    monkeypatch.setattr(deleting, "STEP", 2)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 2)
     node.create(ticks_ms=TICKS, max_attempts=1, retention_executions=1)
     run(node, session, "dsssssss")
     node.do(command_pb2.DeleteJob(job=1))
