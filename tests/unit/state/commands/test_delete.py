@@ -121,7 +121,7 @@ def test_a_job_is_deleted_whatever_its_state(node: Node, how: str) -> None:
 
 
 def test_a_long_history_is_removed_in_bounded_steps_after_the_job(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deleting, "STEP", 3)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 3)
     monkeypatch.setattr(deleting, "FIRST_SLICE_ROWS", 3)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, names=["n"])
@@ -180,7 +180,7 @@ def test_a_running_execution_deep_in_the_history_is_revoked(node: Node, monkeypa
 
 def test_a_pending_execution_deep_in_the_history_never_starts(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 2)
-    monkeypatch.setattr(deleting, "STEP", 2)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 2)
     monkeypatch.setattr(deleting, "FIRST_SLICE_ROWS", 2)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW, payloads=[b"p"])
     for _ in range(7):
@@ -201,7 +201,7 @@ def test_several_pending_executions_deep_in_the_history_leave_no_rows(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
-    monkeypatch.setattr(deleting, "STEP", 1)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 1)
     monkeypatch.setattr(deleting, "FIRST_SLICE_ROWS", 1)
     (job,) = node.create(due_ms=START_MS + MINUTE_MS)
     for _ in range(4):
@@ -230,7 +230,7 @@ def test_a_finished_job_is_deleted_despite_a_retry_deep_in_its_history(
 
 def test_an_execution_of_a_deleted_job_may_end_with_any_outcome(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.state.rules.executions.unfinished.MAX_EXECUTIONS", 1)
-    monkeypatch.setattr(deleting, "STEP", 1)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 1)
     monkeypatch.setattr(deleting, "FIRST_SLICE_ROWS", 1)
     session = node.open_session(ttl_ms=60 * MINUTE_MS)
     (job,) = node.create(every_ms=MINUTE_MS, overlap=ALLOW, pause_after_failures=1)
@@ -248,7 +248,7 @@ def test_an_execution_of_a_deleted_job_may_end_with_any_outcome(node: Node, monk
 
 
 def test_a_replay_of_a_deleted_jobs_dead_letter_starts_nothing(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deleting, "STEP", 0)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 0)
     monkeypatch.setattr(deleting, "FIRST_SLICE_ROWS", 0)
     session = node.open_session()
     leased = node.run(session)
@@ -258,7 +258,7 @@ def test_a_replay_of_a_deleted_jobs_dead_letter_starts_nothing(node: Node, monke
     before = node.dump()
     node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(1)))
     assert node.dump() == before
-    monkeypatch.setattr(deleting, "STEP", 500)
+    monkeypatch.setattr(deleting, "SLICE_ROWS", 500)
     node.tick()
     node.tick()
     assert left(node) == {}
