@@ -94,7 +94,9 @@ class TreeWatch:
             if row.status not in OVER and children.keys() & archive.jobs.keys():
                 raise Violation(f"retention has removed a child of the unfinished execution {number}")
             # Without a token, it was never leased, and is deferred by its job key.
-            if row.status == ExecutionState.SNOOZED and row.token and self._is_wait_over(number, row, children):
+            is_snoozed = row.status == ExecutionState.SNOOZED and row.token
+            # A late duplicate of CheckWait may have ended the wait. The report is then a plain snooze of 1 ms.
+            if is_snoozed and row.changed_ms > view.machine.now_ms + 1 and self._is_wait_over(number, row, children):
                 raise Violation(f"a wake-up is lost: execution {number} still waits, with the children {children}")
 
     def _check_lists(self) -> None:
