@@ -56,7 +56,8 @@ def ensure_with(
     declared = change.declaration
     if guard(context.writer, declared) != change.guard or has_operation_in_progress(context.writer, declared.id):
         raise EtagMismatch()
-    if change.task_revision not in (0, task_versions.of_namespace(context.writer, declared.namespace).revision):
+    revision = change.task_revision
+    if revision and revision != task_versions.of_namespace(context.writer, declared.namespace).revision:
         raise EtagMismatch()
     for one in change.updates:
         update.check_update(context, one)

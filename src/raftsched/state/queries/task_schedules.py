@@ -171,5 +171,5 @@ class Decision:
         return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, self._namespace, name)
 
     def _state(self, declared: Declaration) -> int | None:
-        found = job_table.get_many(self._view, [keys.pack_id(declared.id)]) if declared.id else ()
-        return next((job_row[rows.JOB_STATE] for _, job_row in found), None)
+        job_row = job_table.get(self._view, keys.pack_id(declared.id))
+        return None if job_row is None else job_row[rows.JOB_STATE]

@@ -15,7 +15,7 @@ from raftsched.store.executions import families
 
 # For each queue of deferred work (see store/executions/families.py), the function that handles one item. It gets the
 # last id of an item's key and the item's value, and may queue the item again.
-_ADVANCE = {
+_HANDLE_ITEM = {
     families.TO_RECHECK: waiting.recheck,
     families.TO_CREATE: spawning.create_page,
     families.TO_DISCARD: spawning.discard_page,
@@ -42,9 +42,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
 
 
 def advance(context: ApplyContext) -> None:
-    for queue, advance in _ADVANCE.items():
+    for queue, handle_item in _HANDLE_ITEM.items():
         budget = Budget(context.writer)
         while not budget.is_spent and (item := next(families.scan(context.writer, queue), None)):
             key, value = item
             context.writer.delete(context.tables.families, key)
-            advance(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)
+            handle_item(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)
