@@ -10,6 +10,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -34,7 +35,7 @@ const (
 	// Only with fail_fast: a child has failed. Others may be unfinished.
 	WaitOutcome_WAIT_OUTCOME_CHILD_FAILED WaitOutcome = 3
 	// The timeout has passed, and the wait is not over at this call. So a signal or a child's end still counts if it
-	// comes between the deadline and the call. This wait keeps the outcome until the execution is replayed.
+	// comes between the deadline and the call. Later runs get the same outcome; see JournalEntry.handled.
 	WaitOutcome_WAIT_OUTCOME_TIMED_OUT WaitOutcome = 4
 )
 
@@ -83,6 +84,129 @@ func (WaitOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{0}
 }
 
+// The call of a handler that a journal entry records.
+type JournalEntryType int32
+
+const (
+	JournalEntryType_JOURNAL_ENTRY_TYPE_UNSPECIFIED JournalEntryType = 0
+	JournalEntryType_JOURNAL_ENTRY_TYPE_STEP        JournalEntryType = 1
+	JournalEntryType_JOURNAL_ENTRY_TYPE_SPAWN       JournalEntryType = 2
+	JournalEntryType_JOURNAL_ENTRY_TYPE_WAIT        JournalEntryType = 3
+	// The handler has cancelled the children of a spawn.
+	JournalEntryType_JOURNAL_ENTRY_TYPE_CANCEL JournalEntryType = 4
+	// The handler has taken the new branch of a change to its code.
+	JournalEntryType_JOURNAL_ENTRY_TYPE_PATCH JournalEntryType = 5
+)
+
+// Enum value maps for JournalEntryType.
+var (
+	JournalEntryType_name = map[int32]string{
+		0: "JOURNAL_ENTRY_TYPE_UNSPECIFIED",
+		1: "JOURNAL_ENTRY_TYPE_STEP",
+		2: "JOURNAL_ENTRY_TYPE_SPAWN",
+		3: "JOURNAL_ENTRY_TYPE_WAIT",
+		4: "JOURNAL_ENTRY_TYPE_CANCEL",
+		5: "JOURNAL_ENTRY_TYPE_PATCH",
+	}
+	JournalEntryType_value = map[string]int32{
+		"JOURNAL_ENTRY_TYPE_UNSPECIFIED": 0,
+		"JOURNAL_ENTRY_TYPE_STEP":        1,
+		"JOURNAL_ENTRY_TYPE_SPAWN":       2,
+		"JOURNAL_ENTRY_TYPE_WAIT":        3,
+		"JOURNAL_ENTRY_TYPE_CANCEL":      4,
+		"JOURNAL_ENTRY_TYPE_PATCH":       5,
+	}
+)
+
+func (x JournalEntryType) Enum() *JournalEntryType {
+	p := new(JournalEntryType)
+	*p = x
+	return p
+}
+
+func (x JournalEntryType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JournalEntryType) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_child_proto_enumTypes[1].Descriptor()
+}
+
+func (JournalEntryType) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_child_proto_enumTypes[1]
+}
+
+func (x JournalEntryType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JournalEntryType.Descriptor instead.
+func (JournalEntryType) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{1}
+}
+
+// How the call in a journal entry has ended.
+type JournalOutcome int32
+
+const (
+	JournalOutcome_JOURNAL_OUTCOME_UNSPECIFIED JournalOutcome = 0
+	// A step or a wait has begun, and has no outcome. A step stays so if its worker dies.
+	JournalOutcome_JOURNAL_OUTCOME_PENDING JournalOutcome = 1
+	JournalOutcome_JOURNAL_OUTCOME_DONE    JournalOutcome = 2
+	// A step has raised an error, or a wait has ended with a newly failed child.
+	JournalOutcome_JOURNAL_OUTCOME_FAILED    JournalOutcome = 3
+	JournalOutcome_JOURNAL_OUTCOME_TIMED_OUT JournalOutcome = 4
+	// A step has taken effect, but its result could not be stored. A replay makes it DONE, with the value null.
+	JournalOutcome_JOURNAL_OUTCOME_RESULT_LOST JournalOutcome = 5
+)
+
+// Enum value maps for JournalOutcome.
+var (
+	JournalOutcome_name = map[int32]string{
+		0: "JOURNAL_OUTCOME_UNSPECIFIED",
+		1: "JOURNAL_OUTCOME_PENDING",
+		2: "JOURNAL_OUTCOME_DONE",
+		3: "JOURNAL_OUTCOME_FAILED",
+		4: "JOURNAL_OUTCOME_TIMED_OUT",
+		5: "JOURNAL_OUTCOME_RESULT_LOST",
+	}
+	JournalOutcome_value = map[string]int32{
+		"JOURNAL_OUTCOME_UNSPECIFIED": 0,
+		"JOURNAL_OUTCOME_PENDING":     1,
+		"JOURNAL_OUTCOME_DONE":        2,
+		"JOURNAL_OUTCOME_FAILED":      3,
+		"JOURNAL_OUTCOME_TIMED_OUT":   4,
+		"JOURNAL_OUTCOME_RESULT_LOST": 5,
+	}
+)
+
+func (x JournalOutcome) Enum() *JournalOutcome {
+	p := new(JournalOutcome)
+	*p = x
+	return p
+}
+
+func (x JournalOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (JournalOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_child_proto_enumTypes[2].Descriptor()
+}
+
+func (JournalOutcome) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_child_proto_enumTypes[2]
+}
+
+func (x JournalOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use JournalOutcome.Descriptor instead.
+func (JournalOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{2}
+}
+
 type SpawnChildrenRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -99,7 +223,9 @@ type SpawnChildrenRequest struct {
 	// parent's tenant and labels where it sets none of its own.
 	Jobs []*Job `protobuf:"bytes,6,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// True on the last page, which may be empty.
-	Last          bool `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
+	Last bool `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
+	// See JournalEntry.concurrent. Since 0.5.0.
+	Concurrent    bool `protobuf:"varint,8,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -183,6 +309,13 @@ func (x *SpawnChildrenRequest) GetLast() bool {
 	return false
 }
 
+func (x *SpawnChildrenRequest) GetConcurrent() bool {
+	if x != nil {
+		return x.Concurrent
+	}
+	return false
+}
+
 type SpawnChildrenResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The spawn's number within its execution, from 1, in the order of completion. 0 while the upload is incomplete.
@@ -261,7 +394,13 @@ type CheckWaitRequest struct {
 	// those fields it identifies the wait when the handler starts again.
 	Repeat uint32 `protobuf:"varint,7,opt,name=repeat,proto3" json:"repeat,omitempty"`
 	// Counted from the first call for this wait. Up to 1 year; none when unset. Zero never suspends.
-	Timeout       *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	Timeout *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// With `signal`: waits for whichever of these signals comes first. Up to 99 names, which are part of the wait's
+	// identity. Needs cluster level 5. Since 0.5.0.
+	OtherSignals []string `protobuf:"bytes,9,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
+	// Whether the handler is strict. Set it, even to false, exactly if the lease has a journal. Without it, a replay of
+	// the execution replays all its failed children. Since 0.5.0.
+	Strict        *bool `protobuf:"varint,10,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -352,15 +491,31 @@ func (x *CheckWaitRequest) GetTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *CheckWaitRequest) GetOtherSignals() []string {
+	if x != nil {
+		return x.OtherSignals
+	}
+	return nil
+}
+
+func (x *CheckWaitRequest) GetStrict() bool {
+	if x != nil && x.Strict != nil {
+		return *x.Strict
+	}
+	return false
+}
+
 type CheckWaitResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome WaitOutcome            `protobuf:"varint,1,opt,name=outcome,proto3,enum=raftsched.v1.WaitOutcome" json:"outcome,omitempty"`
 	// The children that the wait covers.
 	Children *ChildCounts `protobuf:"bytes,2,opt,name=children,proto3" json:"children,omitempty"`
 	// The signal's value, if the outcome is DONE.
-	Value         []byte         `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	Encoding      ResultEncoding `protobuf:"varint,4,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
-	Index         uint64         `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
+	Value    []byte         `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Encoding ResultEncoding `protobuf:"varint,4,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	Index    uint64         `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
+	// The wait's entry, if the lease has a journal. Since 0.5.0.
+	Entry         *JournalEntry `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -428,6 +583,13 @@ func (x *CheckWaitResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *CheckWaitResponse) GetEntry() *JournalEntry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
 }
 
 type CancelChildrenRequest struct {
@@ -977,11 +1139,683 @@ func (x *SignalJobResponse) GetIndex() uint64 {
 	return 0
 }
 
+// One call of a handler, with its outcome.
+type JournalEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// From 0, in the order in which the calls first reached the cluster.
+	Position uint32           `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`
+	Type     JournalEntryType `protobuf:"varint,2,opt,name=type,proto3,enum=raftsched.v1.JournalEntryType" json:"type,omitempty"`
+	// The name of a step or a patch, or the key of the spawn that was made or cancelled.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// See StepCall.repeat and CheckWaitRequest.repeat.
+	Repeat  uint32         `protobuf:"varint,4,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	Outcome JournalOutcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=raftsched.v1.JournalOutcome" json:"outcome,omitempty"`
+	// With FAILED and TIMED_OUT: the handler has gone past the failure, so the outcome is final. Otherwise the next run
+	// repeats a failed step, and a replay waits again.
+	Handled bool `protobuf:"varint,6,opt,name=handled,proto3" json:"handled,omitempty"`
+	// Another step or spawn of the run was in progress during this one, so the order may differ between runs.
+	Concurrent bool                   `protobuf:"varint,7,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
+	StartTime  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	EndTime    *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// A step's result, or a signal's value.
+	Value    []byte         `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`
+	Encoding ResultEncoding `protobuf:"varint,11,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
+	// Why a step is FAILED or RESULT_LOST.
+	Error *StepError `protobuf:"bytes,12,opt,name=error,proto3" json:"error,omitempty"`
+	// The number of the spawn that was made or cancelled.
+	Spawn uint32 `protobuf:"varint,13,opt,name=spawn,proto3" json:"spawn,omitempty"`
+	// For a spawn or a PENDING wait, the current counts. For another wait, the counts at its end. A worker's read has
+	// only the `total` of a spawn.
+	Children *ChildCounts `protobuf:"bytes,14,opt,name=children,proto3" json:"children,omitempty"`
+	// Either empty, or all children of the spawn with their results, as ListChildren gives them, but without their own
+	// children. Set for a small spawn once a wait has seen all its children succeed.
+	Results []*Child `protobuf:"bytes,15,rep,name=results,proto3" json:"results,omitempty"`
+	// What a wait is for, as in CheckWaitRequest. `signals` has `signal` and then `other_signals`.
+	AfterSpawn   uint32   `protobuf:"varint,16,opt,name=after_spawn,json=afterSpawn,proto3" json:"after_spawn,omitempty"`
+	ThroughSpawn uint32   `protobuf:"varint,17,opt,name=through_spawn,json=throughSpawn,proto3" json:"through_spawn,omitempty"`
+	FailFast     bool     `protobuf:"varint,18,opt,name=fail_fast,json=failFast,proto3" json:"fail_fast,omitempty"`
+	Signals      []string `protobuf:"bytes,19,rep,name=signals,proto3" json:"signals,omitempty"`
+	// When the wait times out; unset without a timeout.
+	Deadline *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// The signal that has ended the wait.
+	Signal string `protobuf:"bytes,21,opt,name=signal,proto3" json:"signal,omitempty"`
+	// For a FAILED wait: the numbers of the spawns with failed children that no earlier wait has reported.
+	FailedSpawns  []uint32 `protobuf:"varint,22,rep,packed,name=failed_spawns,json=failedSpawns,proto3" json:"failed_spawns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalEntry) Reset() {
+	*x = JournalEntry{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalEntry) ProtoMessage() {}
+
+func (x *JournalEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
+func (*JournalEntry) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *JournalEntry) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetType() JournalEntryType {
+	if x != nil {
+		return x.Type
+	}
+	return JournalEntryType_JOURNAL_ENTRY_TYPE_UNSPECIFIED
+}
+
+func (x *JournalEntry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetRepeat() uint32 {
+	if x != nil {
+		return x.Repeat
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetOutcome() JournalOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return JournalOutcome_JOURNAL_OUTCOME_UNSPECIFIED
+}
+
+func (x *JournalEntry) GetHandled() bool {
+	if x != nil {
+		return x.Handled
+	}
+	return false
+}
+
+func (x *JournalEntry) GetConcurrent() bool {
+	if x != nil {
+		return x.Concurrent
+	}
+	return false
+}
+
+func (x *JournalEntry) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetEncoding() ResultEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
+}
+
+func (x *JournalEntry) GetError() *StepError {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetSpawn() uint32 {
+	if x != nil {
+		return x.Spawn
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetChildren() *ChildCounts {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetResults() []*Child {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetAfterSpawn() uint32 {
+	if x != nil {
+		return x.AfterSpawn
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetThroughSpawn() uint32 {
+	if x != nil {
+		return x.ThroughSpawn
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetFailFast() bool {
+	if x != nil {
+		return x.FailFast
+	}
+	return false
+}
+
+func (x *JournalEntry) GetSignals() []string {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetDeadline() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetFailedSpawns() []uint32 {
+	if x != nil {
+		return x.FailedSpawns
+	}
+	return nil
+}
+
+type StepError struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 4 KiB.
+	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// Up to 200 characters.
+	ErrorClass string `protobuf:"bytes,2,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
+	// Up to 16 KiB of JSON from which the SDK rebuilds the error in later runs. The cluster does not read it.
+	Details       []byte `protobuf:"bytes,3,opt,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepError) Reset() {
+	*x = StepError{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepError) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepError) ProtoMessage() {}
+
+func (x *StepError) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepError.ProtoReflect.Descriptor instead.
+func (*StepError) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *StepError) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *StepError) GetErrorClass() string {
+	if x != nil {
+		return x.ErrorClass
+	}
+	return ""
+}
+
+func (x *StepError) GetDetails() []byte {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// What a step adds to the claim and to the completion of its dedup key.
+type StepCall struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// The number of earlier calls of this run that had the same name, and whose errors are in the journal.
+	Repeat uint32 `protobuf:"varint,2,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	// See JournalEntry.concurrent.
+	Concurrent bool `protobuf:"varint,3,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
+	// In a completion: the step has raised this error.
+	Error *StepError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// With `error`: the step has returned, and the error says why its result cannot be stored.
+	ResultLost    bool `protobuf:"varint,5,opt,name=result_lost,json=resultLost,proto3" json:"result_lost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepCall) Reset() {
+	*x = StepCall{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepCall) ProtoMessage() {}
+
+func (x *StepCall) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepCall.ProtoReflect.Descriptor instead.
+func (*StepCall) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StepCall) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *StepCall) GetRepeat() uint32 {
+	if x != nil {
+		return x.Repeat
+	}
+	return 0
+}
+
+func (x *StepCall) GetConcurrent() bool {
+	if x != nil {
+		return x.Concurrent
+	}
+	return false
+}
+
+func (x *StepCall) GetError() *StepError {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *StepCall) GetResultLost() bool {
+	if x != nil {
+		return x.ResultLost
+	}
+	return false
+}
+
+type GetJournalRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// A worker gives its lease's token, and then sees all that earlier runs have recorded, on any node.
+	Token uint64 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	// 1–1,000; 100 when 0. A page also ends after about 1 MiB.
+	PageSize  uint32       `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string       `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read      *ReadOptions `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
+	// The position at which the first page begins.
+	Start         uint32 `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJournalRequest) Reset() {
+	*x = GetJournalRequest{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJournalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJournalRequest) ProtoMessage() {}
+
+func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJournalRequest.ProtoReflect.Descriptor instead.
+func (*GetJournalRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *GetJournalRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *GetJournalRequest) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *GetJournalRequest) GetPageSize() uint32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *GetJournalRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *GetJournalRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+func (x *GetJournalRequest) GetStart() uint32 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+type GetJournalResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A replay continues its dead letter's journal, so both executions list the same entries.
+	Entries       []*JournalEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	NextPageToken string          `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	Summary       *JournalSummary `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	Index         uint64          `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJournalResponse) Reset() {
+	*x = GetJournalResponse{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJournalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJournalResponse) ProtoMessage() {}
+
+func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJournalResponse.ProtoReflect.Descriptor instead.
+func (*GetJournalResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *GetJournalResponse) GetEntries() []*JournalEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *GetJournalResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *GetJournalResponse) GetSummary() *JournalSummary {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
+func (x *GetJournalResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type AmendJournalRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Asks for a PATCH entry of this name, of up to 150 characters.
+	Patch string `protobuf:"bytes,3,opt,name=patch,proto3" json:"patch,omitempty"`
+	// Says what would have failed a strict handler. Truncated to 1,000 characters. For the rest of the run, new entries
+	// do not reset the attempts.
+	Warning string `protobuf:"bytes,4,opt,name=warning,proto3" json:"warning,omitempty"`
+	// The names of steps and the numbers of spawns whose failures the run has gone past without handling them; up to
+	// 1,000 of each. They lose JournalEntry.handled.
+	UnhandledSteps  []string `protobuf:"bytes,5,rep,name=unhandled_steps,json=unhandledSteps,proto3" json:"unhandled_steps,omitempty"`
+	UnhandledSpawns []uint32 `protobuf:"varint,6,rep,packed,name=unhandled_spawns,json=unhandledSpawns,proto3" json:"unhandled_spawns,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *AmendJournalRequest) Reset() {
+	*x = AmendJournalRequest{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AmendJournalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AmendJournalRequest) ProtoMessage() {}
+
+func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AmendJournalRequest.ProtoReflect.Descriptor instead.
+func (*AmendJournalRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AmendJournalRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *AmendJournalRequest) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *AmendJournalRequest) GetPatch() string {
+	if x != nil {
+		return x.Patch
+	}
+	return ""
+}
+
+func (x *AmendJournalRequest) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+func (x *AmendJournalRequest) GetUnhandledSteps() []string {
+	if x != nil {
+		return x.UnhandledSteps
+	}
+	return nil
+}
+
+func (x *AmendJournalRequest) GetUnhandledSpawns() []uint32 {
+	if x != nil {
+		return x.UnhandledSpawns
+	}
+	return nil
+}
+
+type AmendJournalResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the journal has the requested patch. False if the execution had passed this point before it had a journal.
+	Patched       bool   `protobuf:"varint,1,opt,name=patched,proto3" json:"patched,omitempty"`
+	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AmendJournalResponse) Reset() {
+	*x = AmendJournalResponse{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AmendJournalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AmendJournalResponse) ProtoMessage() {}
+
+func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AmendJournalResponse.ProtoReflect.Descriptor instead.
+func (*AmendJournalResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AmendJournalResponse) GetPatched() bool {
+	if x != nil {
+		return x.Patched
+	}
+	return false
+}
+
+func (x *AmendJournalResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_raftsched_v1_child_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/child.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xcc\x01\n" +
+	"\x18raftsched/v1/child.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xec\x01\n" +
 	"\x14SpawnChildrenRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x10\n" +
@@ -989,11 +1823,14 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x06upload\x18\x04 \x01(\rR\x06upload\x12\x16\n" +
 	"\x06offset\x18\x05 \x01(\rR\x06offset\x12%\n" +
 	"\x04jobs\x18\x06 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12\x12\n" +
-	"\x04last\x18\a \x01(\bR\x04last\"Y\n" +
+	"\x04last\x18\a \x01(\bR\x04last\x12\x1e\n" +
+	"\n" +
+	"concurrent\x18\b \x01(\bR\n" +
+	"concurrent\"Y\n" +
 	"\x15SpawnChildrenResponse\x12\x14\n" +
 	"\x05spawn\x18\x01 \x01(\rR\x05spawn\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\x93\x02\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xe0\x02\n" +
 	"\x10CheckWaitRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1f\n" +
@@ -1003,13 +1840,18 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tfail_fast\x18\x05 \x01(\bR\bfailFast\x12\x16\n" +
 	"\x06signal\x18\x06 \x01(\tR\x06signal\x12\x16\n" +
 	"\x06repeat\x18\a \x01(\rR\x06repeat\x123\n" +
-	"\atimeout\x18\b \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xe5\x01\n" +
+	"\atimeout\x18\b \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12#\n" +
+	"\rother_signals\x18\t \x03(\tR\fotherSignals\x12\x1b\n" +
+	"\x06strict\x18\n" +
+	" \x01(\bH\x00R\x06strict\x88\x01\x01B\t\n" +
+	"\a_strict\"\x97\x02\n" +
 	"\x11CheckWaitResponse\x123\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x19.raftsched.v1.WaitOutcomeR\aoutcome\x125\n" +
 	"\bchildren\x18\x02 \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x128\n" +
 	"\bencoding\x18\x04 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"f\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x120\n" +
+	"\x05entry\x18\x06 \x01(\v2\x1a.raftsched.v1.JournalEntryR\x05entry\"f\n" +
 	"\x15CancelChildrenRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
@@ -1055,19 +1897,101 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\x97\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xdb\x06\n" +
+	"\fJournalEntry\x12\x1a\n" +
+	"\bposition\x18\x01 \x01(\rR\bposition\x122\n" +
+	"\x04type\x18\x02 \x01(\x0e2\x1e.raftsched.v1.JournalEntryTypeR\x04type\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06repeat\x18\x04 \x01(\rR\x06repeat\x126\n" +
+	"\aoutcome\x18\x05 \x01(\x0e2\x1c.raftsched.v1.JournalOutcomeR\aoutcome\x12\x18\n" +
+	"\ahandled\x18\x06 \x01(\bR\ahandled\x12\x1e\n" +
+	"\n" +
+	"concurrent\x18\a \x01(\bR\n" +
+	"concurrent\x129\n" +
+	"\n" +
+	"start_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
+	"\bend_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x14\n" +
+	"\x05value\x18\n" +
+	" \x01(\fR\x05value\x128\n" +
+	"\bencoding\x18\v \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12-\n" +
+	"\x05error\x18\f \x01(\v2\x17.raftsched.v1.StepErrorR\x05error\x12\x14\n" +
+	"\x05spawn\x18\r \x01(\rR\x05spawn\x125\n" +
+	"\bchildren\x18\x0e \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12-\n" +
+	"\aresults\x18\x0f \x03(\v2\x13.raftsched.v1.ChildR\aresults\x12\x1f\n" +
+	"\vafter_spawn\x18\x10 \x01(\rR\n" +
+	"afterSpawn\x12#\n" +
+	"\rthrough_spawn\x18\x11 \x01(\rR\fthroughSpawn\x12\x1b\n" +
+	"\tfail_fast\x18\x12 \x01(\bR\bfailFast\x12\x18\n" +
+	"\asignals\x18\x13 \x03(\tR\asignals\x126\n" +
+	"\bdeadline\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12\x16\n" +
+	"\x06signal\x18\x15 \x01(\tR\x06signal\x12#\n" +
+	"\rfailed_spawns\x18\x16 \x03(\rR\ffailedSpawns\"`\n" +
+	"\tStepError\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\x12\x1f\n" +
+	"\verror_class\x18\x02 \x01(\tR\n" +
+	"errorClass\x12\x18\n" +
+	"\adetails\x18\x03 \x01(\fR\adetails\"\xb5\x01\n" +
+	"\bStepCall\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x16\n" +
+	"\x06repeat\x18\x02 \x01(\rR\x06repeat\x12\x1e\n" +
+	"\n" +
+	"concurrent\x18\x03 \x01(\bR\n" +
+	"concurrent\x12-\n" +
+	"\x05error\x18\x04 \x01(\v2\x17.raftsched.v1.StepErrorR\x05error\x12\x1f\n" +
+	"\vresult_lost\x18\x05 \x01(\bR\n" +
+	"resultLost\"\xcd\x01\n" +
+	"\x11GetJournalRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12-\n" +
+	"\x04read\x18\x05 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x14\n" +
+	"\x05start\x18\x06 \x01(\rR\x05start\"\xc0\x01\n" +
+	"\x12GetJournalResponse\x124\n" +
+	"\aentries\x18\x01 \x03(\v2\x1a.raftsched.v1.JournalEntryR\aentries\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +
+	"\asummary\x18\x03 \x01(\v2\x1c.raftsched.v1.JournalSummaryR\asummary\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
+	"\x13AmendJournalRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
+	"\x05patch\x18\x03 \x01(\tR\x05patch\x12\x18\n" +
+	"\awarning\x18\x04 \x01(\tR\awarning\x12'\n" +
+	"\x0funhandled_steps\x18\x05 \x03(\tR\x0eunhandledSteps\x12)\n" +
+	"\x10unhandled_spawns\x18\x06 \x03(\rR\x0funhandledSpawns\"F\n" +
+	"\x14AmendJournalResponse\x12\x18\n" +
+	"\apatched\x18\x01 \x01(\bR\apatched\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index*\x97\x01\n" +
 	"\vWaitOutcome\x12\x1c\n" +
 	"\x18WAIT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14WAIT_OUTCOME_SUSPEND\x10\x01\x12\x15\n" +
 	"\x11WAIT_OUTCOME_DONE\x10\x02\x12\x1d\n" +
 	"\x19WAIT_OUTCOME_CHILD_FAILED\x10\x03\x12\x1a\n" +
-	"\x16WAIT_OUTCOME_TIMED_OUT\x10\x042\xb8\x03\n" +
+	"\x16WAIT_OUTCOME_TIMED_OUT\x10\x04*\xcb\x01\n" +
+	"\x10JournalEntryType\x12\"\n" +
+	"\x1eJOURNAL_ENTRY_TYPE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17JOURNAL_ENTRY_TYPE_STEP\x10\x01\x12\x1c\n" +
+	"\x18JOURNAL_ENTRY_TYPE_SPAWN\x10\x02\x12\x1b\n" +
+	"\x17JOURNAL_ENTRY_TYPE_WAIT\x10\x03\x12\x1d\n" +
+	"\x19JOURNAL_ENTRY_TYPE_CANCEL\x10\x04\x12\x1c\n" +
+	"\x18JOURNAL_ENTRY_TYPE_PATCH\x10\x05*\xc4\x01\n" +
+	"\x0eJournalOutcome\x12\x1f\n" +
+	"\x1bJOURNAL_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17JOURNAL_OUTCOME_PENDING\x10\x01\x12\x18\n" +
+	"\x14JOURNAL_OUTCOME_DONE\x10\x02\x12\x1a\n" +
+	"\x16JOURNAL_OUTCOME_FAILED\x10\x03\x12\x1d\n" +
+	"\x19JOURNAL_OUTCOME_TIMED_OUT\x10\x04\x12\x1f\n" +
+	"\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x052\xe0\x04\n" +
 	"\fChildService\x12X\n" +
 	"\rSpawnChildren\x12\".raftsched.v1.SpawnChildrenRequest\x1a#.raftsched.v1.SpawnChildrenResponse\x12L\n" +
 	"\tCheckWait\x12\x1e.raftsched.v1.CheckWaitRequest\x1a\x1f.raftsched.v1.CheckWaitResponse\x12[\n" +
 	"\x0eCancelChildren\x12#.raftsched.v1.CancelChildrenRequest\x1a$.raftsched.v1.CancelChildrenResponse\x12U\n" +
 	"\fListChildren\x12!.raftsched.v1.ListChildrenRequest\x1a\".raftsched.v1.ListChildrenResponse\x12L\n" +
-	"\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponseB\x86\x01\n" +
+	"\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponse\x12O\n" +
+	"\n" +
+	"GetJournal\x12\x1f.raftsched.v1.GetJournalRequest\x1a .raftsched.v1.GetJournalResponse\x12U\n" +
+	"\fAmendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"ChildProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -1083,58 +2007,87 @@ func file_raftsched_v1_child_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_child_proto_rawDescData
 }
 
-var file_raftsched_v1_child_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_raftsched_v1_child_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_raftsched_v1_child_proto_goTypes = []any{
 	(WaitOutcome)(0),               // 0: raftsched.v1.WaitOutcome
-	(*SpawnChildrenRequest)(nil),   // 1: raftsched.v1.SpawnChildrenRequest
-	(*SpawnChildrenResponse)(nil),  // 2: raftsched.v1.SpawnChildrenResponse
-	(*CheckWaitRequest)(nil),       // 3: raftsched.v1.CheckWaitRequest
-	(*CheckWaitResponse)(nil),      // 4: raftsched.v1.CheckWaitResponse
-	(*CancelChildrenRequest)(nil),  // 5: raftsched.v1.CancelChildrenRequest
-	(*CancelChildrenResponse)(nil), // 6: raftsched.v1.CancelChildrenResponse
-	(*ListChildrenRequest)(nil),    // 7: raftsched.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),   // 8: raftsched.v1.ListChildrenResponse
-	(*Child)(nil),                  // 9: raftsched.v1.Child
-	(*SignalJobRequest)(nil),       // 10: raftsched.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),      // 11: raftsched.v1.SignalJobResponse
-	(*Job)(nil),                    // 12: raftsched.v1.Job
-	(*durationpb.Duration)(nil),    // 13: google.protobuf.Duration
-	(*ChildCounts)(nil),            // 14: raftsched.v1.ChildCounts
-	(ResultEncoding)(0),            // 15: raftsched.v1.ResultEncoding
-	(*ReadOptions)(nil),            // 16: raftsched.v1.ReadOptions
-	(JobState)(0),                  // 17: raftsched.v1.JobState
-	(*JobName)(nil),                // 18: raftsched.v1.JobName
+	(JournalEntryType)(0),          // 1: raftsched.v1.JournalEntryType
+	(JournalOutcome)(0),            // 2: raftsched.v1.JournalOutcome
+	(*SpawnChildrenRequest)(nil),   // 3: raftsched.v1.SpawnChildrenRequest
+	(*SpawnChildrenResponse)(nil),  // 4: raftsched.v1.SpawnChildrenResponse
+	(*CheckWaitRequest)(nil),       // 5: raftsched.v1.CheckWaitRequest
+	(*CheckWaitResponse)(nil),      // 6: raftsched.v1.CheckWaitResponse
+	(*CancelChildrenRequest)(nil),  // 7: raftsched.v1.CancelChildrenRequest
+	(*CancelChildrenResponse)(nil), // 8: raftsched.v1.CancelChildrenResponse
+	(*ListChildrenRequest)(nil),    // 9: raftsched.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),   // 10: raftsched.v1.ListChildrenResponse
+	(*Child)(nil),                  // 11: raftsched.v1.Child
+	(*SignalJobRequest)(nil),       // 12: raftsched.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),      // 13: raftsched.v1.SignalJobResponse
+	(*JournalEntry)(nil),           // 14: raftsched.v1.JournalEntry
+	(*StepError)(nil),              // 15: raftsched.v1.StepError
+	(*StepCall)(nil),               // 16: raftsched.v1.StepCall
+	(*GetJournalRequest)(nil),      // 17: raftsched.v1.GetJournalRequest
+	(*GetJournalResponse)(nil),     // 18: raftsched.v1.GetJournalResponse
+	(*AmendJournalRequest)(nil),    // 19: raftsched.v1.AmendJournalRequest
+	(*AmendJournalResponse)(nil),   // 20: raftsched.v1.AmendJournalResponse
+	(*Job)(nil),                    // 21: raftsched.v1.Job
+	(*durationpb.Duration)(nil),    // 22: google.protobuf.Duration
+	(*ChildCounts)(nil),            // 23: raftsched.v1.ChildCounts
+	(ResultEncoding)(0),            // 24: raftsched.v1.ResultEncoding
+	(*ReadOptions)(nil),            // 25: raftsched.v1.ReadOptions
+	(JobState)(0),                  // 26: raftsched.v1.JobState
+	(*JobName)(nil),                // 27: raftsched.v1.JobName
+	(*timestamppb.Timestamp)(nil),  // 28: google.protobuf.Timestamp
+	(*JournalSummary)(nil),         // 29: raftsched.v1.JournalSummary
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
-	12, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
-	13, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
+	21, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
+	22, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
 	0,  // 2: raftsched.v1.CheckWaitResponse.outcome:type_name -> raftsched.v1.WaitOutcome
-	14, // 3: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
-	15, // 4: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	16, // 5: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 6: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
-	14, // 7: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
-	17, // 8: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
-	15, // 9: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
-	14, // 10: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
-	18, // 11: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	15, // 12: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
-	1,  // 13: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	3,  // 14: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	5,  // 15: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	7,  // 16: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	10, // 17: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	2,  // 18: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	4,  // 19: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	6,  // 20: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	8,  // 21: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	11, // 22: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	18, // [18:23] is the sub-list for method output_type
-	13, // [13:18] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	23, // 3: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
+	24, // 4: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	14, // 5: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
+	25, // 6: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
+	11, // 7: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
+	23, // 8: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
+	26, // 9: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
+	24, // 10: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
+	23, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
+	27, // 12: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	24, // 13: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	1,  // 14: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
+	2,  // 15: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
+	28, // 16: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	28, // 17: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	24, // 18: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	15, // 19: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
+	23, // 20: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	11, // 21: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
+	28, // 22: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	15, // 23: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
+	25, // 24: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	14, // 25: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
+	29, // 26: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	3,  // 27: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 28: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	7,  // 29: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	9,  // 30: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	12, // 31: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	17, // 32: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	19, // 33: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	4,  // 34: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	6,  // 35: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	8,  // 36: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	10, // 37: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	13, // 38: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	18, // 39: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	20, // 40: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	34, // [34:41] is the sub-list for method output_type
+	27, // [27:34] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }
@@ -1144,13 +2097,14 @@ func file_raftsched_v1_child_proto_init() {
 	}
 	file_raftsched_v1_execution_proto_init()
 	file_raftsched_v1_job_proto_init()
+	file_raftsched_v1_child_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_child_proto_rawDesc), len(file_raftsched_v1_child_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      3,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,8 @@ const (
 	ChildService_CancelChildren_FullMethodName = "/raftsched.v1.ChildService/CancelChildren"
 	ChildService_ListChildren_FullMethodName   = "/raftsched.v1.ChildService/ListChildren"
 	ChildService_SignalJob_FullMethodName      = "/raftsched.v1.ChildService/SignalJob"
+	ChildService_GetJournal_FullMethodName     = "/raftsched.v1.ChildService/GetJournal"
+	ChildService_AmendJournal_FullMethodName   = "/raftsched.v1.ChildService/AmendJournal"
 )
 
 // ChildServiceClient is the client API for ChildService service.
@@ -46,6 +48,11 @@ type ChildServiceClient interface {
 	// Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
 	// name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
 	SignalJob(ctx context.Context, in *SignalJobRequest, opts ...grpc.CallOption) (*SignalJobResponse, error)
+	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+	// level 5. Since 0.5.0.
+	GetJournal(ctx context.Context, in *GetJournalRequest, opts ...grpc.CallOption) (*GetJournalResponse, error)
+	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+	AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error)
 }
 
 type childServiceClient struct {
@@ -106,6 +113,26 @@ func (c *childServiceClient) SignalJob(ctx context.Context, in *SignalJobRequest
 	return out, nil
 }
 
+func (c *childServiceClient) GetJournal(ctx context.Context, in *GetJournalRequest, opts ...grpc.CallOption) (*GetJournalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetJournalResponse)
+	err := c.cc.Invoke(ctx, ChildService_GetJournal_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *childServiceClient) AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AmendJournalResponse)
+	err := c.cc.Invoke(ctx, ChildService_AmendJournal_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ChildServiceServer is the server API for ChildService service.
 // All implementations must embed UnimplementedChildServiceServer
 // for forward compatibility.
@@ -126,6 +153,11 @@ type ChildServiceServer interface {
 	// Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
 	// name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
 	SignalJob(context.Context, *SignalJobRequest) (*SignalJobResponse, error)
+	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+	// level 5. Since 0.5.0.
+	GetJournal(context.Context, *GetJournalRequest) (*GetJournalResponse, error)
+	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+	AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error)
 	mustEmbedUnimplementedChildServiceServer()
 }
 
@@ -150,6 +182,12 @@ func (UnimplementedChildServiceServer) ListChildren(context.Context, *ListChildr
 }
 func (UnimplementedChildServiceServer) SignalJob(context.Context, *SignalJobRequest) (*SignalJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SignalJob not implemented")
+}
+func (UnimplementedChildServiceServer) GetJournal(context.Context, *GetJournalRequest) (*GetJournalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetJournal not implemented")
+}
+func (UnimplementedChildServiceServer) AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AmendJournal not implemented")
 }
 func (UnimplementedChildServiceServer) mustEmbedUnimplementedChildServiceServer() {}
 func (UnimplementedChildServiceServer) testEmbeddedByValue()                      {}
@@ -262,6 +300,42 @@ func _ChildService_SignalJob_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChildService_GetJournal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetJournalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChildServiceServer).GetJournal(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChildService_GetJournal_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChildServiceServer).GetJournal(ctx, req.(*GetJournalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChildService_AmendJournal_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AmendJournalRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChildServiceServer).AmendJournal(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChildService_AmendJournal_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChildServiceServer).AmendJournal(ctx, req.(*AmendJournalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ChildService_ServiceDesc is the grpc.ServiceDesc for ChildService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -288,6 +362,14 @@ var ChildService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SignalJob",
 			Handler:    _ChildService_SignalJob_Handler,
+		},
+		{
+			MethodName: "GetJournal",
+			Handler:    _ChildService_GetJournal_Handler,
+		},
+		{
+			MethodName: "AmendJournal",
+			Handler:    _ChildService_AmendJournal_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

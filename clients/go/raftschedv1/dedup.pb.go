@@ -38,9 +38,12 @@ type ClaimRequest struct {
 	ExecutionId uint64               `protobuf:"varint,5,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be
 	// replayed. Needs cluster level 4.
+	// From level 5 on, such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution's journal.
 	KeepWhileUnfinished bool `protobuf:"varint,6,opt,name=keep_while_unfinished,json=keepWhileUnfinished,proto3" json:"keep_while_unfinished,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Only for a step, under a lease that has a journal. Since 0.5.0.
+	Step          *StepCall `protobuf:"bytes,7,opt,name=step,proto3" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
@@ -113,6 +116,13 @@ func (x *ClaimRequest) GetKeepWhileUnfinished() bool {
 		return x.KeepWhileUnfinished
 	}
 	return false
+}
+
+func (x *ClaimRequest) GetStep() *StepCall {
+	if x != nil {
+		return x.Step
+	}
+	return nil
 }
 
 type ClaimResponse struct {
@@ -207,7 +217,9 @@ type CompleteRequest struct {
 	Key       string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Token     uint64                 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Up to 64 KiB.
-	Result        []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
+	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
+	// Set exactly if the claim has set it. Since 0.5.0.
+	Step          *StepCall `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +278,13 @@ func (x *CompleteRequest) GetToken() uint64 {
 func (x *CompleteRequest) GetResult() []byte {
 	if x != nil {
 		return x.Result
+	}
+	return nil
+}
+
+func (x *CompleteRequest) GetStep() *StepCall {
+	if x != nil {
+		return x.Step
 	}
 	return nil
 }
@@ -515,14 +534,15 @@ var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xda\x01\n" +
+	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\x86\x02\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x06R\x05token\x12-\n" +
 	"\x04keep\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12!\n" +
 	"\fexecution_id\x18\x05 \x01(\x04R\vexecutionId\x122\n" +
-	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\"\xd3\x01\n" +
+	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\x12*\n" +
+	"\x04step\x18\a \x01(\v2\x16.raftsched.v1.StepCallR\x04step\"\xd3\x01\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +
@@ -531,12 +551,13 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"ownerToken\x12;\n" +
 	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"o\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"\x9b\x01\n" +
 	"\x0fCompleteRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x06R\x05token\x12\x16\n" +
-	"\x06result\x18\x04 \x01(\fR\x06result\"(\n" +
+	"\x06result\x18\x04 \x01(\fR\x06result\x12*\n" +
+	"\x04step\x18\x05 \x01(\v2\x16.raftsched.v1.StepCallR\x04step\"(\n" +
 	"\x10CompleteResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x8c\x01\n" +
 	"\x15BulkChangeKeysRequest\x12?\n" +
@@ -581,29 +602,32 @@ var file_raftsched_v1_dedup_proto_goTypes = []any{
 	(*BulkChangeKeysResponse)(nil), // 5: raftsched.v1.BulkChangeKeysResponse
 	(*KeyOutcome)(nil),             // 6: raftsched.v1.KeyOutcome
 	(*durationpb.Duration)(nil),    // 7: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 8: google.protobuf.Timestamp
-	(*CreateError)(nil),            // 9: raftsched.v1.CreateError
+	(*StepCall)(nil),               // 8: raftsched.v1.StepCall
+	(*timestamppb.Timestamp)(nil),  // 9: google.protobuf.Timestamp
+	(*CreateError)(nil),            // 10: raftsched.v1.CreateError
 }
 var file_raftsched_v1_dedup_proto_depIdxs = []int32{
 	7,  // 0: raftsched.v1.ClaimRequest.keep:type_name -> google.protobuf.Duration
-	8,  // 1: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
-	2,  // 2: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
-	0,  // 3: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
-	6,  // 4: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
-	3,  // 5: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
-	1,  // 6: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
-	9,  // 7: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
-	0,  // 8: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
-	2,  // 9: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
-	4,  // 10: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
-	1,  // 11: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
-	3,  // 12: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
-	5,  // 13: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	8,  // 1: raftsched.v1.ClaimRequest.step:type_name -> raftsched.v1.StepCall
+	9,  // 2: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
+	8,  // 3: raftsched.v1.CompleteRequest.step:type_name -> raftsched.v1.StepCall
+	2,  // 4: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
+	0,  // 5: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
+	6,  // 6: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
+	3,  // 7: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
+	1,  // 8: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
+	10, // 9: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
+	0,  // 10: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
+	2,  // 11: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
+	4,  // 12: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
+	1,  // 13: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
+	3,  // 14: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
+	5,  // 15: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
+	13, // [13:16] is the sub-list for method output_type
+	10, // [10:13] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_dedup_proto_init() }
@@ -611,6 +635,7 @@ func file_raftsched_v1_dedup_proto_init() {
 	if File_raftsched_v1_dedup_proto != nil {
 		return
 	}
+	file_raftsched_v1_child_proto_init()
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_dedup_proto_msgTypes[6].OneofWrappers = []any{
 		(*KeyOutcome_Completion)(nil),

@@ -411,7 +411,9 @@ type Execution struct {
 	// Unset if the execution has spawned nothing. Since 0.4.0.
 	Children *ChildCounts `protobuf:"bytes,30,opt,name=children,proto3" json:"children,omitempty"`
 	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset. Since 0.4.0.
-	Waiting       *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// Unset if the execution has no journal. Since 0.5.0.
+	Journal       *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -684,20 +686,83 @@ func (x *Execution) GetWaiting() *Waiting {
 	return nil
 }
 
+func (x *Execution) GetJournal() *JournalSummary {
+	if x != nil {
+		return x.Journal
+	}
+	return nil
+}
+
+// Describes the journal that ChildService.GetJournal lists.
+type JournalSummary struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entries uint32                 `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
+	// The latest mistake that would have failed a strict handler, such as a run that has left its journal.
+	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalSummary) Reset() {
+	*x = JournalSummary{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalSummary) ProtoMessage() {}
+
+func (x *JournalSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalSummary.ProtoReflect.Descriptor instead.
+func (*JournalSummary) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *JournalSummary) GetEntries() uint32 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *JournalSummary) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // What a suspended execution waits for.
 type Waiting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The signal's name; empty in a wait for children.
 	Signal string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
 	// True if the handler has returned. The execution then ends with its last child, and does not run again.
-	Returned      bool `protobuf:"varint,2,opt,name=returned,proto3" json:"returned,omitempty"`
+	Returned bool `protobuf:"varint,2,opt,name=returned,proto3" json:"returned,omitempty"`
+	// The further signals, any of which ends the wait too. Since 0.5.0.
+	OtherSignals  []string `protobuf:"bytes,3,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Waiting) Reset() {
 	*x = Waiting{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +774,7 @@ func (x *Waiting) String() string {
 func (*Waiting) ProtoMessage() {}
 
 func (x *Waiting) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +787,7 @@ func (x *Waiting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiting.ProtoReflect.Descriptor instead.
 func (*Waiting) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Waiting) GetSignal() string {
@@ -737,6 +802,13 @@ func (x *Waiting) GetReturned() bool {
 		return x.Returned
 	}
 	return false
+}
+
+func (x *Waiting) GetOtherSignals() []string {
+	if x != nil {
+		return x.OtherSignals
+	}
+	return nil
 }
 
 // A handler's report of its progress.
@@ -756,7 +828,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +840,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +853,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Progress) GetValue() []byte {
@@ -859,7 +931,7 @@ type ExecutionFilter struct {
 
 func (x *ExecutionFilter) Reset() {
 	*x = ExecutionFilter{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +943,7 @@ func (x *ExecutionFilter) String() string {
 func (*ExecutionFilter) ProtoMessage() {}
 
 func (x *ExecutionFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +956,7 @@ func (x *ExecutionFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionFilter.ProtoReflect.Descriptor instead.
 func (*ExecutionFilter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExecutionFilter) GetNamespace() string {
@@ -1021,7 +1093,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1105,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1118,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Attempt) GetNumber() uint32 {
@@ -1129,7 +1201,7 @@ type GetExecutionRequest struct {
 
 func (x *GetExecutionRequest) Reset() {
 	*x = GetExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1141,7 +1213,7 @@ func (x *GetExecutionRequest) String() string {
 func (*GetExecutionRequest) ProtoMessage() {}
 
 func (x *GetExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1154,7 +1226,7 @@ func (x *GetExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExecutionRequest.ProtoReflect.Descriptor instead.
 func (*GetExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetExecutionRequest) GetId() uint64 {
@@ -1185,7 +1257,7 @@ type GetExecutionResponse struct {
 
 func (x *GetExecutionResponse) Reset() {
 	*x = GetExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1269,7 @@ func (x *GetExecutionResponse) String() string {
 func (*GetExecutionResponse) ProtoMessage() {}
 
 func (x *GetExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1282,7 @@ func (x *GetExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExecutionResponse.ProtoReflect.Descriptor instead.
 func (*GetExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetExecutionResponse) GetExecution() *Execution {
@@ -1256,7 +1328,7 @@ type ListExecutionsRequest struct {
 
 func (x *ListExecutionsRequest) Reset() {
 	*x = ListExecutionsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1340,7 @@ func (x *ListExecutionsRequest) String() string {
 func (*ListExecutionsRequest) ProtoMessage() {}
 
 func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1353,7 @@ func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExecutionsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListExecutionsRequest) GetJobId() uint64 {
@@ -1331,7 +1403,7 @@ type ListExecutionsResponse struct {
 
 func (x *ListExecutionsResponse) Reset() {
 	*x = ListExecutionsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1415,7 @@ func (x *ListExecutionsResponse) String() string {
 func (*ListExecutionsResponse) ProtoMessage() {}
 
 func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1428,7 @@ func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExecutionsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListExecutionsResponse) GetExecutions() []*Execution {
@@ -1400,7 +1472,7 @@ type SkippedOccurrence struct {
 
 func (x *SkippedOccurrence) Reset() {
 	*x = SkippedOccurrence{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1484,7 @@ func (x *SkippedOccurrence) String() string {
 func (*SkippedOccurrence) ProtoMessage() {}
 
 func (x *SkippedOccurrence) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1497,7 @@ func (x *SkippedOccurrence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkippedOccurrence.ProtoReflect.Descriptor instead.
 func (*SkippedOccurrence) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SkippedOccurrence) GetScheduledFor() *timestamppb.Timestamp {
@@ -1470,7 +1542,7 @@ type ListSkippedOccurrencesRequest struct {
 
 func (x *ListSkippedOccurrencesRequest) Reset() {
 	*x = ListSkippedOccurrencesRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1554,7 @@ func (x *ListSkippedOccurrencesRequest) String() string {
 func (*ListSkippedOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListSkippedOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1567,7 @@ func (x *ListSkippedOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSkippedOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListSkippedOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListSkippedOccurrencesRequest) GetJobId() uint64 {
@@ -1544,7 +1616,7 @@ type ListSkippedOccurrencesResponse struct {
 
 func (x *ListSkippedOccurrencesResponse) Reset() {
 	*x = ListSkippedOccurrencesResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1628,7 @@ func (x *ListSkippedOccurrencesResponse) String() string {
 func (*ListSkippedOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListSkippedOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1641,7 @@ func (x *ListSkippedOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSkippedOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListSkippedOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSkippedOccurrencesResponse) GetOccurrences() []*SkippedOccurrence {
@@ -1606,7 +1678,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1690,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1703,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeadLetter) GetExecution() *Execution {
@@ -1686,7 +1758,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1770,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1783,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListDeadLettersRequest) GetNamespace() string {
@@ -1768,7 +1840,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1852,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1865,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -1850,7 +1922,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1934,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1947,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FailureGroup) GetId() string {
@@ -1963,7 +2035,7 @@ type FailedStep struct {
 
 func (x *FailedStep) Reset() {
 	*x = FailedStep{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2047,7 @@ func (x *FailedStep) String() string {
 func (*FailedStep) ProtoMessage() {}
 
 func (x *FailedStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2060,7 @@ func (x *FailedStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedStep.ProtoReflect.Descriptor instead.
 func (*FailedStep) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FailedStep) GetWorkflowId() uint64 {
@@ -2034,7 +2106,7 @@ type ListFailureGroupsRequest struct {
 
 func (x *ListFailureGroupsRequest) Reset() {
 	*x = ListFailureGroupsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2118,7 @@ func (x *ListFailureGroupsRequest) String() string {
 func (*ListFailureGroupsRequest) ProtoMessage() {}
 
 func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2131,7 @@ func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListFailureGroupsRequest) GetFilter() *ExecutionFilter {
@@ -2103,7 +2175,7 @@ type ListFailureGroupsResponse struct {
 
 func (x *ListFailureGroupsResponse) Reset() {
 	*x = ListFailureGroupsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2187,7 @@ func (x *ListFailureGroupsResponse) String() string {
 func (*ListFailureGroupsResponse) ProtoMessage() {}
 
 func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2200,7 @@ func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListFailureGroupsResponse) GetGroups() []*FailureGroup {
@@ -2167,14 +2239,17 @@ type ReplayDeadLettersRequest struct {
 	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Starts each new execution with the last progress of its dead letter. It has no effect on a dead letter that was
 	// replayed before. Needs cluster level 4.
-	KeepProgress  bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
+	KeepProgress bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
+	// Starts each new execution with an empty journal, and cancels the unfinished children of its dead letter. A replay
+	// with a changed payload always does so. Excludes keep_progress, and needs cluster level 5.
+	Afresh        bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplayDeadLettersRequest) Reset() {
 	*x = ReplayDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2261,7 @@ func (x *ReplayDeadLettersRequest) String() string {
 func (*ReplayDeadLettersRequest) ProtoMessage() {}
 
 func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2274,7 @@ func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplayDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2223,6 +2298,13 @@ func (x *ReplayDeadLettersRequest) GetKeepProgress() bool {
 	return false
 }
 
+func (x *ReplayDeadLettersRequest) GetAfresh() bool {
+	if x != nil {
+		return x.Afresh
+	}
+	return false
+}
+
 type ReplayDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the request.
@@ -2234,7 +2316,7 @@ type ReplayDeadLettersResponse struct {
 
 func (x *ReplayDeadLettersResponse) Reset() {
 	*x = ReplayDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2328,7 @@ func (x *ReplayDeadLettersResponse) String() string {
 func (*ReplayDeadLettersResponse) ProtoMessage() {}
 
 func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2341,7 @@ func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplayDeadLettersResponse) GetNewExecutionIds() []uint64 {
@@ -2288,7 +2370,7 @@ type DiscardDeadLettersRequest struct {
 
 func (x *DiscardDeadLettersRequest) Reset() {
 	*x = DiscardDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2300,7 +2382,7 @@ func (x *DiscardDeadLettersRequest) String() string {
 func (*DiscardDeadLettersRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2313,7 +2395,7 @@ func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DiscardDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2339,7 +2421,7 @@ type DiscardDeadLettersResponse struct {
 
 func (x *DiscardDeadLettersResponse) Reset() {
 	*x = DiscardDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2433,7 @@ func (x *DiscardDeadLettersResponse) String() string {
 func (*DiscardDeadLettersResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2446,7 @@ func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DiscardDeadLettersResponse) GetIndex() uint64 {
@@ -2392,7 +2474,7 @@ type ListOccurrencesRequest struct {
 
 func (x *ListOccurrencesRequest) Reset() {
 	*x = ListOccurrencesRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2486,7 @@ func (x *ListOccurrencesRequest) String() string {
 func (*ListOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2499,7 @@ func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListOccurrencesRequest) GetJobId() uint64 {
@@ -2488,7 +2570,7 @@ type Occurrence struct {
 
 func (x *Occurrence) Reset() {
 	*x = Occurrence{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2582,7 @@ func (x *Occurrence) String() string {
 func (*Occurrence) ProtoMessage() {}
 
 func (x *Occurrence) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2513,7 +2595,7 @@ func (x *Occurrence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Occurrence.ProtoReflect.Descriptor instead.
 func (*Occurrence) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Occurrence) GetScheduledFor() *timestamppb.Timestamp {
@@ -2607,7 +2689,7 @@ type ListOccurrencesResponse struct {
 
 func (x *ListOccurrencesResponse) Reset() {
 	*x = ListOccurrencesResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2619,7 +2701,7 @@ func (x *ListOccurrencesResponse) String() string {
 func (*ListOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2714,7 @@ func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListOccurrencesResponse) GetOccurrences() []*Occurrence {
@@ -2674,7 +2756,7 @@ type CancelExecutionRequest struct {
 
 func (x *CancelExecutionRequest) Reset() {
 	*x = CancelExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2768,7 @@ func (x *CancelExecutionRequest) String() string {
 func (*CancelExecutionRequest) ProtoMessage() {}
 
 func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2781,7 @@ func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelExecutionRequest) GetId() uint64 {
@@ -2727,7 +2809,7 @@ type CancelExecutionResponse struct {
 
 func (x *CancelExecutionResponse) Reset() {
 	*x = CancelExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2821,7 @@ func (x *CancelExecutionResponse) String() string {
 func (*CancelExecutionResponse) ProtoMessage() {}
 
 func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2834,7 @@ func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelExecutionResponse) GetExecution() *Execution {
@@ -2781,7 +2863,7 @@ type RetryExecutionRequest struct {
 
 func (x *RetryExecutionRequest) Reset() {
 	*x = RetryExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +2875,7 @@ func (x *RetryExecutionRequest) String() string {
 func (*RetryExecutionRequest) ProtoMessage() {}
 
 func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +2888,7 @@ func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionRequest.ProtoReflect.Descriptor instead.
 func (*RetryExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryExecutionRequest) GetId() uint64 {
@@ -2834,7 +2916,7 @@ type RetryExecutionResponse struct {
 
 func (x *RetryExecutionResponse) Reset() {
 	*x = RetryExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +2928,7 @@ func (x *RetryExecutionResponse) String() string {
 func (*RetryExecutionResponse) ProtoMessage() {}
 
 func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +2941,7 @@ func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionResponse.ProtoReflect.Descriptor instead.
 func (*RetryExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryExecutionResponse) GetExecution() *Execution {
@@ -2890,7 +2972,7 @@ type RetryJobRequest struct {
 
 func (x *RetryJobRequest) Reset() {
 	*x = RetryJobRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2984,7 @@ func (x *RetryJobRequest) String() string {
 func (*RetryJobRequest) ProtoMessage() {}
 
 func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2997,7 @@ func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryJobRequest) GetJobId() uint64 {
@@ -2950,7 +3032,7 @@ type RetryJobResponse struct {
 
 func (x *RetryJobResponse) Reset() {
 	*x = RetryJobResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2962,7 +3044,7 @@ func (x *RetryJobResponse) String() string {
 func (*RetryJobResponse) ProtoMessage() {}
 
 func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3057,7 @@ func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobResponse.ProtoReflect.Descriptor instead.
 func (*RetryJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetryJobResponse) GetExecutionIds() []uint64 {
@@ -3002,7 +3084,7 @@ type GetResultRequest struct {
 
 func (x *GetResultRequest) Reset() {
 	*x = GetResultRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3096,7 @@ func (x *GetResultRequest) String() string {
 func (*GetResultRequest) ProtoMessage() {}
 
 func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3109,7 @@ func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultRequest.ProtoReflect.Descriptor instead.
 func (*GetResultRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetResultRequest) GetExecutionId() uint64 {
@@ -3057,7 +3139,7 @@ type GetResultResponse struct {
 
 func (x *GetResultResponse) Reset() {
 	*x = GetResultResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3151,7 @@ func (x *GetResultResponse) String() string {
 func (*GetResultResponse) ProtoMessage() {}
 
 func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3164,7 @@ func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultResponse.ProtoReflect.Descriptor instead.
 func (*GetResultResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetResultResponse) GetResult() []byte {
@@ -3122,7 +3204,7 @@ type WaitForResultsRequest struct {
 
 func (x *WaitForResultsRequest) Reset() {
 	*x = WaitForResultsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3134,7 +3216,7 @@ func (x *WaitForResultsRequest) String() string {
 func (*WaitForResultsRequest) ProtoMessage() {}
 
 func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[34]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3147,7 +3229,7 @@ func (x *WaitForResultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsRequest.ProtoReflect.Descriptor instead.
 func (*WaitForResultsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WaitForResultsRequest) GetJobIds() []uint64 {
@@ -3190,7 +3272,7 @@ type WaitForResultsResponse struct {
 
 func (x *WaitForResultsResponse) Reset() {
 	*x = WaitForResultsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3284,7 @@ func (x *WaitForResultsResponse) String() string {
 func (*WaitForResultsResponse) ProtoMessage() {}
 
 func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[35]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3297,7 @@ func (x *WaitForResultsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitForResultsResponse.ProtoReflect.Descriptor instead.
 func (*WaitForResultsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WaitForResultsResponse) GetOutcomes() []*AwaitedResult {
@@ -3251,7 +3333,7 @@ type AwaitedResult struct {
 
 func (x *AwaitedResult) Reset() {
 	*x = AwaitedResult{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3345,7 @@ func (x *AwaitedResult) String() string {
 func (*AwaitedResult) ProtoMessage() {}
 
 func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[36]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3358,7 @@ func (x *AwaitedResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitedResult.ProtoReflect.Descriptor instead.
 func (*AwaitedResult) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AwaitedResult) GetJobId() uint64 {
@@ -3325,8 +3407,7 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\n" +
-	"\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\x81\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -3371,10 +3452,15 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\bprogress\x18\x1c \x01(\v2\x16.raftsched.v1.ProgressR\bprogress\x12,\n" +
 	"\x06parent\x18\x1d \x01(\v2\x14.raftsched.v1.ParentR\x06parent\x125\n" +
 	"\bchildren\x18\x1e \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12/\n" +
-	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\"=\n" +
+	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\x126\n" +
+	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"D\n" +
+	"\x0eJournalSummary\x12\x18\n" +
+	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\"b\n" +
 	"\aWaiting\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1a\n" +
-	"\breturned\x18\x02 \x01(\bR\breturned\"\xa7\x01\n" +
+	"\breturned\x18\x02 \x01(\bR\breturned\x12#\n" +
+	"\rother_signals\x18\x03 \x03(\tR\fotherSignals\"\xa7\x01\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x01R\x05total\x12\x18\n" +
@@ -3513,12 +3599,13 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.raftsched.v1.FailureGroupR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\x97\x01\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\xaf\x01\n" +
 	"\x18ReplayDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12#\n" +
-	"\rkeep_progress\x18\x03 \x01(\bR\fkeepProgressB\r\n" +
+	"\rkeep_progress\x18\x03 \x01(\bR\fkeepProgress\x12\x16\n" +
+	"\x06afresh\x18\x04 \x01(\bR\x06afreshB\r\n" +
 	"\v_request_id\"]\n" +
 	"\x19ReplayDeadLettersResponse\x12*\n" +
 	"\x11new_execution_ids\x18\x01 \x03(\x04R\x0fnewExecutionIds\x12\x14\n" +
@@ -3671,7 +3758,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -3679,152 +3766,154 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(SkipReason)(0),                        // 3: raftsched.v1.SkipReason
 	(ResultEncoding)(0),                    // 4: raftsched.v1.ResultEncoding
 	(*Execution)(nil),                      // 5: raftsched.v1.Execution
-	(*Waiting)(nil),                        // 6: raftsched.v1.Waiting
-	(*Progress)(nil),                       // 7: raftsched.v1.Progress
-	(*ExecutionFilter)(nil),                // 8: raftsched.v1.ExecutionFilter
-	(*Attempt)(nil),                        // 9: raftsched.v1.Attempt
-	(*GetExecutionRequest)(nil),            // 10: raftsched.v1.GetExecutionRequest
-	(*GetExecutionResponse)(nil),           // 11: raftsched.v1.GetExecutionResponse
-	(*ListExecutionsRequest)(nil),          // 12: raftsched.v1.ListExecutionsRequest
-	(*ListExecutionsResponse)(nil),         // 13: raftsched.v1.ListExecutionsResponse
-	(*SkippedOccurrence)(nil),              // 14: raftsched.v1.SkippedOccurrence
-	(*ListSkippedOccurrencesRequest)(nil),  // 15: raftsched.v1.ListSkippedOccurrencesRequest
-	(*ListSkippedOccurrencesResponse)(nil), // 16: raftsched.v1.ListSkippedOccurrencesResponse
-	(*DeadLetter)(nil),                     // 17: raftsched.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),         // 18: raftsched.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),        // 19: raftsched.v1.ListDeadLettersResponse
-	(*FailureGroup)(nil),                   // 20: raftsched.v1.FailureGroup
-	(*FailedStep)(nil),                     // 21: raftsched.v1.FailedStep
-	(*ListFailureGroupsRequest)(nil),       // 22: raftsched.v1.ListFailureGroupsRequest
-	(*ListFailureGroupsResponse)(nil),      // 23: raftsched.v1.ListFailureGroupsResponse
-	(*ReplayDeadLettersRequest)(nil),       // 24: raftsched.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),      // 25: raftsched.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),      // 26: raftsched.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil),     // 27: raftsched.v1.DiscardDeadLettersResponse
-	(*ListOccurrencesRequest)(nil),         // 28: raftsched.v1.ListOccurrencesRequest
-	(*Occurrence)(nil),                     // 29: raftsched.v1.Occurrence
-	(*ListOccurrencesResponse)(nil),        // 30: raftsched.v1.ListOccurrencesResponse
-	(*CancelExecutionRequest)(nil),         // 31: raftsched.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),        // 32: raftsched.v1.CancelExecutionResponse
-	(*RetryExecutionRequest)(nil),          // 33: raftsched.v1.RetryExecutionRequest
-	(*RetryExecutionResponse)(nil),         // 34: raftsched.v1.RetryExecutionResponse
-	(*RetryJobRequest)(nil),                // 35: raftsched.v1.RetryJobRequest
-	(*RetryJobResponse)(nil),               // 36: raftsched.v1.RetryJobResponse
-	(*GetResultRequest)(nil),               // 37: raftsched.v1.GetResultRequest
-	(*GetResultResponse)(nil),              // 38: raftsched.v1.GetResultResponse
-	(*WaitForResultsRequest)(nil),          // 39: raftsched.v1.WaitForResultsRequest
-	(*WaitForResultsResponse)(nil),         // 40: raftsched.v1.WaitForResultsResponse
-	(*AwaitedResult)(nil),                  // 41: raftsched.v1.AwaitedResult
-	nil,                                    // 42: raftsched.v1.ExecutionFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),          // 43: google.protobuf.Timestamp
-	(*Parent)(nil),                         // 44: raftsched.v1.Parent
-	(*ChildCounts)(nil),                    // 45: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 46: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 47: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 48: raftsched.v1.JobName
-	(*durationpb.Duration)(nil),            // 49: google.protobuf.Duration
+	(*JournalSummary)(nil),                 // 6: raftsched.v1.JournalSummary
+	(*Waiting)(nil),                        // 7: raftsched.v1.Waiting
+	(*Progress)(nil),                       // 8: raftsched.v1.Progress
+	(*ExecutionFilter)(nil),                // 9: raftsched.v1.ExecutionFilter
+	(*Attempt)(nil),                        // 10: raftsched.v1.Attempt
+	(*GetExecutionRequest)(nil),            // 11: raftsched.v1.GetExecutionRequest
+	(*GetExecutionResponse)(nil),           // 12: raftsched.v1.GetExecutionResponse
+	(*ListExecutionsRequest)(nil),          // 13: raftsched.v1.ListExecutionsRequest
+	(*ListExecutionsResponse)(nil),         // 14: raftsched.v1.ListExecutionsResponse
+	(*SkippedOccurrence)(nil),              // 15: raftsched.v1.SkippedOccurrence
+	(*ListSkippedOccurrencesRequest)(nil),  // 16: raftsched.v1.ListSkippedOccurrencesRequest
+	(*ListSkippedOccurrencesResponse)(nil), // 17: raftsched.v1.ListSkippedOccurrencesResponse
+	(*DeadLetter)(nil),                     // 18: raftsched.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),         // 19: raftsched.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),        // 20: raftsched.v1.ListDeadLettersResponse
+	(*FailureGroup)(nil),                   // 21: raftsched.v1.FailureGroup
+	(*FailedStep)(nil),                     // 22: raftsched.v1.FailedStep
+	(*ListFailureGroupsRequest)(nil),       // 23: raftsched.v1.ListFailureGroupsRequest
+	(*ListFailureGroupsResponse)(nil),      // 24: raftsched.v1.ListFailureGroupsResponse
+	(*ReplayDeadLettersRequest)(nil),       // 25: raftsched.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),      // 26: raftsched.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),      // 27: raftsched.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil),     // 28: raftsched.v1.DiscardDeadLettersResponse
+	(*ListOccurrencesRequest)(nil),         // 29: raftsched.v1.ListOccurrencesRequest
+	(*Occurrence)(nil),                     // 30: raftsched.v1.Occurrence
+	(*ListOccurrencesResponse)(nil),        // 31: raftsched.v1.ListOccurrencesResponse
+	(*CancelExecutionRequest)(nil),         // 32: raftsched.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),        // 33: raftsched.v1.CancelExecutionResponse
+	(*RetryExecutionRequest)(nil),          // 34: raftsched.v1.RetryExecutionRequest
+	(*RetryExecutionResponse)(nil),         // 35: raftsched.v1.RetryExecutionResponse
+	(*RetryJobRequest)(nil),                // 36: raftsched.v1.RetryJobRequest
+	(*RetryJobResponse)(nil),               // 37: raftsched.v1.RetryJobResponse
+	(*GetResultRequest)(nil),               // 38: raftsched.v1.GetResultRequest
+	(*GetResultResponse)(nil),              // 39: raftsched.v1.GetResultResponse
+	(*WaitForResultsRequest)(nil),          // 40: raftsched.v1.WaitForResultsRequest
+	(*WaitForResultsResponse)(nil),         // 41: raftsched.v1.WaitForResultsResponse
+	(*AwaitedResult)(nil),                  // 42: raftsched.v1.AwaitedResult
+	nil,                                    // 43: raftsched.v1.ExecutionFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),          // 44: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 45: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 46: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 47: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 48: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 49: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 50: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	43, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	44, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	43, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	43, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	43, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	43, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	43, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	44, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	44, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	44, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	44, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	44, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
-	9,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	43, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
-	7,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	44, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
-	45, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
-	6,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
-	43, // 14: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
-	0,  // 15: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	42, // 16: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	43, // 17: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	43, // 18: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	43, // 19: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	43, // 20: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	43, // 21: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 22: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	46, // 23: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
-	5,  // 24: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	46, // 25: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	8,  // 26: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	5,  // 27: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	47, // 28: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	43, // 29: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	3,  // 30: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	43, // 31: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	46, // 32: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	48, // 33: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	14, // 34: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
-	5,  // 35: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	43, // 36: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	46, // 37: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
-	8,  // 38: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	17, // 39: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	47, // 40: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	43, // 41: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	43, // 42: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
-	5,  // 43: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	21, // 44: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	43, // 45: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	8,  // 46: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	46, // 47: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	20, // 48: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	47, // 49: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	43, // 50: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	43, // 51: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	46, // 52: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	48, // 53: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	43, // 54: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	43, // 55: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	5,  // 56: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
-	3,  // 57: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	29, // 58: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	47, // 59: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	5,  // 60: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	5,  // 61: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	48, // 62: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	46, // 63: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 64: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	49, // 65: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	48, // 66: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
-	41, // 67: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 68: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	10, // 69: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	12, // 70: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	15, // 71: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	28, // 72: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	31, // 73: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	33, // 74: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	35, // 75: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	37, // 76: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	39, // 77: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	18, // 78: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	22, // 79: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	24, // 80: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	26, // 81: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	11, // 82: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	13, // 83: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	16, // 84: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	30, // 85: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	32, // 86: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	34, // 87: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	36, // 88: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	38, // 89: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	40, // 90: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	19, // 91: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	23, // 92: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	25, // 93: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	27, // 94: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	82, // [82:95] is the sub-list for method output_type
-	69, // [69:82] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	10, // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
+	44, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	8,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
+	45, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	46, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	7,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
+	6,  // 14: raftsched.v1.Execution.journal:type_name -> raftsched.v1.JournalSummary
+	44, // 15: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	0,  // 16: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
+	43, // 17: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	44, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	44, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	44, // 20: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	44, // 21: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	44, // 22: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	2,  // 23: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
+	47, // 24: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	5,  // 25: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	47, // 26: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 27: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	5,  // 28: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
+	48, // 29: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	44, // 30: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	3,  // 31: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
+	44, // 32: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	47, // 33: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	49, // 34: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	15, // 35: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
+	5,  // 36: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
+	44, // 37: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	47, // 38: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 39: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	18, // 40: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
+	48, // 41: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	44, // 42: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	44, // 43: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	5,  // 44: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
+	22, // 45: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	44, // 46: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	9,  // 47: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	47, // 48: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 49: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	48, // 50: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	44, // 51: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	44, // 52: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	47, // 53: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	49, // 54: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	44, // 55: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	44, // 56: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 57: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	3,  // 58: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
+	30, // 59: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	48, // 60: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 61: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 62: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	49, // 63: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	47, // 64: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 65: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	50, // 66: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	49, // 67: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	42, // 68: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 69: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	11, // 70: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	13, // 71: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	16, // 72: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	29, // 73: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	32, // 74: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	34, // 75: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	36, // 76: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	38, // 77: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	40, // 78: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	19, // 79: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	23, // 80: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	25, // 81: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	27, // 82: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	12, // 83: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	14, // 84: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	17, // 85: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	31, // 86: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	33, // 87: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	35, // 88: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	37, // 89: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	39, // 90: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	41, // 91: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	20, // 92: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	24, // 93: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	26, // 94: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	28, // 95: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	83, // [83:96] is the sub-list for method output_type
+	70, // [70:83] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -3833,24 +3922,24 @@ func file_raftsched_v1_execution_proto_init() {
 		return
 	}
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_execution_proto_msgTypes[6].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[19].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[21].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[24].OneofWrappers = []any{
+	file_raftsched_v1_execution_proto_msgTypes[7].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[20].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[22].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[25].OneofWrappers = []any{
 		(*Occurrence_Execution)(nil),
 		(*Occurrence_Skipped)(nil),
 		(*Occurrence_Queued)(nil),
 	}
-	file_raftsched_v1_execution_proto_msgTypes[26].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[28].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[30].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[27].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[29].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

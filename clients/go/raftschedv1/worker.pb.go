@@ -959,9 +959,13 @@ type LeaseBatch struct {
 	KnownKinds uint32 `protobuf:"varint,13,opt,name=known_kinds,json=knownKinds,proto3" json:"known_kinds,omitempty"`
 	// Each execution's tenant. If it is empty, JobKind.tenant applies. Always empty without Hello.uses_exchanges. Since
 	// 0.5.0.
-	Tenants       []string `protobuf:"bytes,14,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tenants []string `protobuf:"bytes,14,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// True if the cluster keeps journals under this lease; see docs/journal-protocol.md. Since 0.5.0.
+	HasJournals bool `protobuf:"varint,15,opt,name=has_journals,json=hasJournals,proto3" json:"has_journals,omitempty"`
+	// The number of entries in each journal that is not empty, by execution id. Since 0.5.0.
+	JournalEntries map[uint64]uint32 `protobuf:"bytes,16,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1088,6 +1092,20 @@ func (x *LeaseBatch) GetKnownKinds() uint32 {
 func (x *LeaseBatch) GetTenants() []string {
 	if x != nil {
 		return x.Tenants
+	}
+	return nil
+}
+
+func (x *LeaseBatch) GetHasJournals() bool {
+	if x != nil {
+		return x.HasJournals
+	}
+	return false
+}
+
+func (x *LeaseBatch) GetJournalEntries() map[uint64]uint32 {
+	if x != nil {
+		return x.JournalEntries
 	}
 	return nil
 }
@@ -2593,7 +2611,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x06Credit\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1a\n" +
 	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\x12\x1a\n" +
-	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xfc\x04\n" +
+	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xb9\x06\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -2611,10 +2629,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bprogress\x18\f \x03(\v2&.raftsched.v1.LeaseBatch.ProgressEntryR\bprogress\x12\x1f\n" +
 	"\vknown_kinds\x18\r \x01(\rR\n" +
 	"knownKinds\x12\x18\n" +
-	"\atenants\x18\x0e \x03(\tR\atenants\x1aY\n" +
+	"\atenants\x18\x0e \x03(\tR\atenants\x12!\n" +
+	"\fhas_journals\x18\x0f \x01(\bR\vhasJournals\x12U\n" +
+	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
-	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\"\x8e\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
+	"\x13JournalEntriesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x8e\x01\n" +
 	"\fTraceContext\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x06R\fexecutionIds\x12 \n" +
 	"\vtraceparent\x18\x02 \x01(\tR\vtraceparent\x12\x1e\n" +
@@ -2752,7 +2775,7 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(CancelReason)(0),         // 1: raftsched.v1.CancelReason
@@ -2787,7 +2810,8 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*Drain)(nil),             // 30: raftsched.v1.Drain
 	(*SessionLost)(nil),       // 31: raftsched.v1.SessionLost
 	nil,                       // 32: raftsched.v1.LeaseBatch.ProgressEntry
-	(ResultEncoding)(0),       // 33: raftsched.v1.ResultEncoding
+	nil,                       // 33: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 34: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	6,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
@@ -2815,27 +2839,28 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	12, // 22: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
 	10, // 23: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
 	32, // 24: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	13, // 25: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	13, // 26: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 27: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	15, // 28: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	20, // 29: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	23, // 30: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	33, // 31: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	22, // 32: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	23, // 33: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	24, // 34: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	15, // 35: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 36: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	15, // 37: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	24, // 38: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 39: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 40: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	40, // [40:41] is the sub-list for method output_type
-	39, // [39:40] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	33, // 25: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	13, // 26: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	13, // 27: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 28: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	15, // 29: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	20, // 30: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	23, // 31: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	34, // 32: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	22, // 33: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	23, // 34: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	24, // 35: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	15, // 36: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 37: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	15, // 38: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	24, // 39: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 40: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 41: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	41, // [41:42] is the sub-list for method output_type
+	40, // [40:41] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -2873,7 +2898,7 @@ func file_raftsched_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

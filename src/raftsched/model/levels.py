@@ -119,6 +119,7 @@ STEP_SUCCESSORS = 4  # Every replaced workflow step is linked to its successor, 
 TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
 
 CREATE_MANY = 5  # The single creates of a round share one command.
+JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.
 LEASE_MANY = 5  # One command leases executions to many workers.
 OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.

@@ -23,41 +23,60 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
+from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from raftsched.v1 import execution_pb2 as raftsched_dot_v1_dot_execution__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/child.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\x97\x01\n\x14SpawnChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x0e\n\x06upload\x18\x04 \x01(\r\x12\x0e\n\x06offset\x18\x05 \x01(\r\x12\x1f\n\x04jobs\x18\x06 \x03(\x0b\x32\x11.raftsched.v1.Job\x12\x0c\n\x04last\x18\x07 \x01(\x08\"D\n\x15SpawnChildrenResponse\x12\r\n\x05spawn\x18\x01 \x01(\r\x12\r\n\x05\x63ount\x18\x02 \x01(\r\x12\r\n\x05index\x18\x03 \x01(\x04\"\xc2\x01\n\x10\x43heckWaitRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x13\n\x0b\x61\x66ter_spawn\x18\x03 \x01(\r\x12\x15\n\rthrough_spawn\x18\x04 \x01(\r\x12\x11\n\tfail_fast\x18\x05 \x01(\x08\x12\x0e\n\x06signal\x18\x06 \x01(\t\x12\x0e\n\x06repeat\x18\x07 \x01(\r\x12*\n\x07timeout\x18\x08 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xba\x01\n\x11\x43heckWaitResponse\x12*\n\x07outcome\x18\x01 \x01(\x0e\x32\x19.raftsched.v1.WaitOutcome\x12+\n\x08\x63hildren\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\x12\r\n\x05value\x18\x03 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x04 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\x12\r\n\x05index\x18\x05 \x01(\x04\"K\n\x15\x43\x61ncelChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\r\n\x05spawn\x18\x03 \x01(\r\"\'\n\x16\x43\x61ncelChildrenResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\xb5\x01\n\x13ListChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05spawn\x18\x02 \x01(\r\x12\x13\n\x0b\x66\x61iled_only\x18\x03 \x01(\x08\x12\x14\n\x0cwith_results\x18\x04 \x01(\x08\x12\x11\n\tpage_size\x18\x05 \x01(\r\x12\x12\n\npage_token\x18\x06 \x01(\t\x12\'\n\x04read\x18\x07 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x90\x01\n\x14ListChildrenResponse\x12%\n\x08\x63hildren\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Child\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12)\n\x06\x63ounts\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\x12\r\n\x05index\x18\x04 \x01(\x04\"\x95\x02\n\x05\x43hild\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\r\x12\x0e\n\x06job_id\x18\x03 \x01(\x04\x12\x0f\n\x07handler\x18\x04 \x01(\t\x12%\n\x05state\x18\x05 \x01(\x0e\x32\x16.raftsched.v1.JobState\x12\x14\n\x0c\x65xecution_id\x18\x06 \x01(\x04\x12\x0e\n\x06result\x18\x07 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x08 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\x12\r\n\x05\x65rror\x18\t \x01(\t\x12\x13\n\x0b\x65rror_class\x18\n \x01(\t\x12+\n\x08\x63hildren\x18\x0b \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\"\xa8\x01\n\x10SignalJobRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x14\n\x0c\x65xecution_id\x18\x03 \x01(\x04\x12\x0e\n\x06signal\x18\x04 \x01(\t\x12\r\n\x05value\x18\x05 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x06 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\"C\n\x11SignalJobResponse\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x03 \x01(\x04*\x97\x01\n\x0bWaitOutcome\x12\x1c\n\x18WAIT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n\x14WAIT_OUTCOME_SUSPEND\x10\x01\x12\x15\n\x11WAIT_OUTCOME_DONE\x10\x02\x12\x1d\n\x19WAIT_OUTCOME_CHILD_FAILED\x10\x03\x12\x1a\n\x16WAIT_OUTCOME_TIMED_OUT\x10\x04\x32\xb8\x03\n\x0c\x43hildService\x12X\n\rSpawnChildren\x12\".raftsched.v1.SpawnChildrenRequest\x1a#.raftsched.v1.SpawnChildrenResponse\x12L\n\tCheckWait\x12\x1e.raftsched.v1.CheckWaitRequest\x1a\x1f.raftsched.v1.CheckWaitResponse\x12[\n\x0e\x43\x61ncelChildren\x12#.raftsched.v1.CancelChildrenRequest\x1a$.raftsched.v1.CancelChildrenResponse\x12U\n\x0cListChildren\x12!.raftsched.v1.ListChildrenRequest\x1a\".raftsched.v1.ListChildrenResponse\x12L\n\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/child.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xab\x01\n\x14SpawnChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x0e\n\x06upload\x18\x04 \x01(\r\x12\x0e\n\x06offset\x18\x05 \x01(\r\x12\x1f\n\x04jobs\x18\x06 \x03(\x0b\x32\x11.raftsched.v1.Job\x12\x0c\n\x04last\x18\x07 \x01(\x08\x12\x12\n\nconcurrent\x18\x08 \x01(\x08\"D\n\x15SpawnChildrenResponse\x12\r\n\x05spawn\x18\x01 \x01(\r\x12\r\n\x05\x63ount\x18\x02 \x01(\r\x12\r\n\x05index\x18\x03 \x01(\x04\"\xf9\x01\n\x10\x43heckWaitRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x13\n\x0b\x61\x66ter_spawn\x18\x03 \x01(\r\x12\x15\n\rthrough_spawn\x18\x04 \x01(\r\x12\x11\n\tfail_fast\x18\x05 \x01(\x08\x12\x0e\n\x06signal\x18\x06 \x01(\t\x12\x0e\n\x06repeat\x18\x07 \x01(\r\x12*\n\x07timeout\x18\x08 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x15\n\rother_signals\x18\t \x03(\t\x12\x13\n\x06strict\x18\n \x01(\x08H\x00\x88\x01\x01\x42\t\n\x07_strict\"\xe5\x01\n\x11\x43heckWaitResponse\x12*\n\x07outcome\x18\x01 \x01(\x0e\x32\x19.raftsched.v1.WaitOutcome\x12+\n\x08\x63hildren\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\x12\r\n\x05value\x18\x03 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x04 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\x12\r\n\x05index\x18\x05 \x01(\x04\x12)\n\x05\x65ntry\x18\x06 \x01(\x0b\x32\x1a.raftsched.v1.JournalEntry\"K\n\x15\x43\x61ncelChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\r\n\x05spawn\x18\x03 \x01(\r\"\'\n\x16\x43\x61ncelChildrenResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\xb5\x01\n\x13ListChildrenRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05spawn\x18\x02 \x01(\r\x12\x13\n\x0b\x66\x61iled_only\x18\x03 \x01(\x08\x12\x14\n\x0cwith_results\x18\x04 \x01(\x08\x12\x11\n\tpage_size\x18\x05 \x01(\r\x12\x12\n\npage_token\x18\x06 \x01(\t\x12\'\n\x04read\x18\x07 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x90\x01\n\x14ListChildrenResponse\x12%\n\x08\x63hildren\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Child\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12)\n\x06\x63ounts\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\x12\r\n\x05index\x18\x04 \x01(\x04\"\x95\x02\n\x05\x43hild\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\r\x12\x0e\n\x06job_id\x18\x03 \x01(\x04\x12\x0f\n\x07handler\x18\x04 \x01(\t\x12%\n\x05state\x18\x05 \x01(\x0e\x32\x16.raftsched.v1.JobState\x12\x14\n\x0c\x65xecution_id\x18\x06 \x01(\x04\x12\x0e\n\x06result\x18\x07 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x08 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\x12\r\n\x05\x65rror\x18\t \x01(\t\x12\x13\n\x0b\x65rror_class\x18\n \x01(\t\x12+\n\x08\x63hildren\x18\x0b \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\"\xa8\x01\n\x10SignalJobRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x14\n\x0c\x65xecution_id\x18\x03 \x01(\x04\x12\x0e\n\x06signal\x18\x04 \x01(\t\x12\r\n\x05value\x18\x05 \x01(\x0c\x12.\n\x08\x65ncoding\x18\x06 \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\"C\n\x11SignalJobResponse\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x03 \x01(\x04\"\x8c\x05\n\x0cJournalEntry\x12\x10\n\x08position\x18\x01 \x01(\r\x12,\n\x04type\x18\x02 \x01(\x0e\x32\x1e.raftsched.v1.JournalEntryType\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x0e\n\x06repeat\x18\x04 \x01(\r\x12-\n\x07outcome\x18\x05 \x01(\x0e\x32\x1c.raftsched.v1.JournalOutcome\x12\x0f\n\x07handled\x18\x06 \x01(\x08\x12\x12\n\nconcurrent\x18\x07 \x01(\x08\x12.\n\nstart_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x08\x65nd_time\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05value\x18\n \x01(\x0c\x12.\n\x08\x65ncoding\x18\x0b \x01(\x0e\x32\x1c.raftsched.v1.ResultEncoding\x12&\n\x05\x65rror\x18\x0c \x01(\x0b\x32\x17.raftsched.v1.StepError\x12\r\n\x05spawn\x18\r \x01(\r\x12+\n\x08\x63hildren\x18\x0e \x01(\x0b\x32\x19.raftsched.v1.ChildCounts\x12$\n\x07results\x18\x0f \x03(\x0b\x32\x13.raftsched.v1.Child\x12\x13\n\x0b\x61\x66ter_spawn\x18\x10 \x01(\r\x12\x15\n\rthrough_spawn\x18\x11 \x01(\r\x12\x11\n\tfail_fast\x18\x12 \x01(\x08\x12\x0f\n\x07signals\x18\x13 \x03(\t\x12,\n\x08\x64\x65\x61\x64line\x18\x14 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0e\n\x06signal\x18\x15 \x01(\t\x12\x15\n\rfailed_spawns\x18\x16 \x03(\r\"B\n\tStepError\x12\x0f\n\x07message\x18\x01 \x01(\t\x12\x13\n\x0b\x65rror_class\x18\x02 \x01(\t\x12\x0f\n\x07\x64\x65tails\x18\x03 \x01(\x0c\"\x81\x01\n\x08StepCall\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\x0e\n\x06repeat\x18\x02 \x01(\r\x12\x12\n\nconcurrent\x18\x03 \x01(\x08\x12&\n\x05\x65rror\x18\x04 \x01(\x0b\x32\x17.raftsched.v1.StepError\x12\x13\n\x0bresult_lost\x18\x05 \x01(\x08\"\x97\x01\n\x11GetJournalRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\x12\'\n\x04read\x18\x05 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\x12\r\n\x05start\x18\x06 \x01(\r\"\x98\x01\n\x12GetJournalResponse\x12+\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.JournalEntry\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12-\n\x07summary\x18\x03 \x01(\x0b\x32\x1c.raftsched.v1.JournalSummary\x12\r\n\x05index\x18\x04 \x01(\x04\"\x8d\x01\n\x13\x41mendJournalRequest\x12\x14\n\x0c\x65xecution_id\x18\x01 \x01(\x04\x12\r\n\x05token\x18\x02 \x01(\x06\x12\r\n\x05patch\x18\x03 \x01(\t\x12\x0f\n\x07warning\x18\x04 \x01(\t\x12\x17\n\x0funhandled_steps\x18\x05 \x03(\t\x12\x18\n\x10unhandled_spawns\x18\x06 \x03(\r\"6\n\x14\x41mendJournalResponse\x12\x0f\n\x07patched\x18\x01 \x01(\x08\x12\r\n\x05index\x18\x02 \x01(\x04*\x97\x01\n\x0bWaitOutcome\x12\x1c\n\x18WAIT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n\x14WAIT_OUTCOME_SUSPEND\x10\x01\x12\x15\n\x11WAIT_OUTCOME_DONE\x10\x02\x12\x1d\n\x19WAIT_OUTCOME_CHILD_FAILED\x10\x03\x12\x1a\n\x16WAIT_OUTCOME_TIMED_OUT\x10\x04*\xcb\x01\n\x10JournalEntryType\x12\"\n\x1eJOURNAL_ENTRY_TYPE_UNSPECIFIED\x10\x00\x12\x1b\n\x17JOURNAL_ENTRY_TYPE_STEP\x10\x01\x12\x1c\n\x18JOURNAL_ENTRY_TYPE_SPAWN\x10\x02\x12\x1b\n\x17JOURNAL_ENTRY_TYPE_WAIT\x10\x03\x12\x1d\n\x19JOURNAL_ENTRY_TYPE_CANCEL\x10\x04\x12\x1c\n\x18JOURNAL_ENTRY_TYPE_PATCH\x10\x05*\xc4\x01\n\x0eJournalOutcome\x12\x1f\n\x1bJOURNAL_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n\x17JOURNAL_OUTCOME_PENDING\x10\x01\x12\x18\n\x14JOURNAL_OUTCOME_DONE\x10\x02\x12\x1a\n\x16JOURNAL_OUTCOME_FAILED\x10\x03\x12\x1d\n\x19JOURNAL_OUTCOME_TIMED_OUT\x10\x04\x12\x1f\n\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x05\x32\xe0\x04\n\x0c\x43hildService\x12X\n\rSpawnChildren\x12\".raftsched.v1.SpawnChildrenRequest\x1a#.raftsched.v1.SpawnChildrenResponse\x12L\n\tCheckWait\x12\x1e.raftsched.v1.CheckWaitRequest\x1a\x1f.raftsched.v1.CheckWaitResponse\x12[\n\x0e\x43\x61ncelChildren\x12#.raftsched.v1.CancelChildrenRequest\x1a$.raftsched.v1.CancelChildrenResponse\x12U\n\x0cListChildren\x12!.raftsched.v1.ListChildrenRequest\x1a\".raftsched.v1.ListChildrenResponse\x12L\n\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponse\x12O\n\nGetJournal\x12\x1f.raftsched.v1.GetJournalRequest\x1a .raftsched.v1.GetJournalResponse\x12U\n\x0c\x41mendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.child_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_WAITOUTCOME']._serialized_start=1708
-  _globals['_WAITOUTCOME']._serialized_end=1859
-  _globals['_SPAWNCHILDRENREQUEST']._serialized_start=129
-  _globals['_SPAWNCHILDRENREQUEST']._serialized_end=280
-  _globals['_SPAWNCHILDRENRESPONSE']._serialized_start=282
-  _globals['_SPAWNCHILDRENRESPONSE']._serialized_end=350
-  _globals['_CHECKWAITREQUEST']._serialized_start=353
-  _globals['_CHECKWAITREQUEST']._serialized_end=547
-  _globals['_CHECKWAITRESPONSE']._serialized_start=550
-  _globals['_CHECKWAITRESPONSE']._serialized_end=736
-  _globals['_CANCELCHILDRENREQUEST']._serialized_start=738
-  _globals['_CANCELCHILDRENREQUEST']._serialized_end=813
-  _globals['_CANCELCHILDRENRESPONSE']._serialized_start=815
-  _globals['_CANCELCHILDRENRESPONSE']._serialized_end=854
-  _globals['_LISTCHILDRENREQUEST']._serialized_start=857
-  _globals['_LISTCHILDRENREQUEST']._serialized_end=1038
-  _globals['_LISTCHILDRENRESPONSE']._serialized_start=1041
-  _globals['_LISTCHILDRENRESPONSE']._serialized_end=1185
-  _globals['_CHILD']._serialized_start=1188
-  _globals['_CHILD']._serialized_end=1465
-  _globals['_SIGNALJOBREQUEST']._serialized_start=1468
-  _globals['_SIGNALJOBREQUEST']._serialized_end=1636
-  _globals['_SIGNALJOBRESPONSE']._serialized_start=1638
-  _globals['_SIGNALJOBRESPONSE']._serialized_end=1705
-  _globals['_CHILDSERVICE']._serialized_start=1862
-  _globals['_CHILDSERVICE']._serialized_end=2302
+  _globals['_WAITOUTCOME']._serialized_start=3223
+  _globals['_WAITOUTCOME']._serialized_end=3374
+  _globals['_JOURNALENTRYTYPE']._serialized_start=3377
+  _globals['_JOURNALENTRYTYPE']._serialized_end=3580
+  _globals['_JOURNALOUTCOME']._serialized_start=3583
+  _globals['_JOURNALOUTCOME']._serialized_end=3779
+  _globals['_SPAWNCHILDRENREQUEST']._serialized_start=162
+  _globals['_SPAWNCHILDRENREQUEST']._serialized_end=333
+  _globals['_SPAWNCHILDRENRESPONSE']._serialized_start=335
+  _globals['_SPAWNCHILDRENRESPONSE']._serialized_end=403
+  _globals['_CHECKWAITREQUEST']._serialized_start=406
+  _globals['_CHECKWAITREQUEST']._serialized_end=655
+  _globals['_CHECKWAITRESPONSE']._serialized_start=658
+  _globals['_CHECKWAITRESPONSE']._serialized_end=887
+  _globals['_CANCELCHILDRENREQUEST']._serialized_start=889
+  _globals['_CANCELCHILDRENREQUEST']._serialized_end=964
+  _globals['_CANCELCHILDRENRESPONSE']._serialized_start=966
+  _globals['_CANCELCHILDRENRESPONSE']._serialized_end=1005
+  _globals['_LISTCHILDRENREQUEST']._serialized_start=1008
+  _globals['_LISTCHILDRENREQUEST']._serialized_end=1189
+  _globals['_LISTCHILDRENRESPONSE']._serialized_start=1192
+  _globals['_LISTCHILDRENRESPONSE']._serialized_end=1336
+  _globals['_CHILD']._serialized_start=1339
+  _globals['_CHILD']._serialized_end=1616
+  _globals['_SIGNALJOBREQUEST']._serialized_start=1619
+  _globals['_SIGNALJOBREQUEST']._serialized_end=1787
+  _globals['_SIGNALJOBRESPONSE']._serialized_start=1789
+  _globals['_SIGNALJOBRESPONSE']._serialized_end=1856
+  _globals['_JOURNALENTRY']._serialized_start=1859
+  _globals['_JOURNALENTRY']._serialized_end=2511
+  _globals['_STEPERROR']._serialized_start=2513
+  _globals['_STEPERROR']._serialized_end=2579
+  _globals['_STEPCALL']._serialized_start=2582
+  _globals['_STEPCALL']._serialized_end=2711
+  _globals['_GETJOURNALREQUEST']._serialized_start=2714
+  _globals['_GETJOURNALREQUEST']._serialized_end=2865
+  _globals['_GETJOURNALRESPONSE']._serialized_start=2868
+  _globals['_GETJOURNALRESPONSE']._serialized_end=3020
+  _globals['_AMENDJOURNALREQUEST']._serialized_start=3023
+  _globals['_AMENDJOURNALREQUEST']._serialized_end=3164
+  _globals['_AMENDJOURNALRESPONSE']._serialized_start=3166
+  _globals['_AMENDJOURNALRESPONSE']._serialized_end=3220
+  _globals['_CHILDSERVICE']._serialized_start=3782
+  _globals['_CHILDSERVICE']._serialized_end=4390
 # @@protoc_insertion_point(module_scope)

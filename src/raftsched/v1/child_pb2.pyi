@@ -1,4 +1,5 @@
 from google.protobuf import duration_pb2 as _duration_pb2
+from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
@@ -16,14 +17,44 @@ class WaitOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     WAIT_OUTCOME_DONE: _ClassVar[WaitOutcome]
     WAIT_OUTCOME_CHILD_FAILED: _ClassVar[WaitOutcome]
     WAIT_OUTCOME_TIMED_OUT: _ClassVar[WaitOutcome]
+
+class JournalEntryType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    JOURNAL_ENTRY_TYPE_UNSPECIFIED: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_STEP: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_SPAWN: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_WAIT: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_CANCEL: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_PATCH: _ClassVar[JournalEntryType]
+
+class JournalOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    JOURNAL_OUTCOME_UNSPECIFIED: _ClassVar[JournalOutcome]
+    JOURNAL_OUTCOME_PENDING: _ClassVar[JournalOutcome]
+    JOURNAL_OUTCOME_DONE: _ClassVar[JournalOutcome]
+    JOURNAL_OUTCOME_FAILED: _ClassVar[JournalOutcome]
+    JOURNAL_OUTCOME_TIMED_OUT: _ClassVar[JournalOutcome]
+    JOURNAL_OUTCOME_RESULT_LOST: _ClassVar[JournalOutcome]
 WAIT_OUTCOME_UNSPECIFIED: WaitOutcome
 WAIT_OUTCOME_SUSPEND: WaitOutcome
 WAIT_OUTCOME_DONE: WaitOutcome
 WAIT_OUTCOME_CHILD_FAILED: WaitOutcome
 WAIT_OUTCOME_TIMED_OUT: WaitOutcome
+JOURNAL_ENTRY_TYPE_UNSPECIFIED: JournalEntryType
+JOURNAL_ENTRY_TYPE_STEP: JournalEntryType
+JOURNAL_ENTRY_TYPE_SPAWN: JournalEntryType
+JOURNAL_ENTRY_TYPE_WAIT: JournalEntryType
+JOURNAL_ENTRY_TYPE_CANCEL: JournalEntryType
+JOURNAL_ENTRY_TYPE_PATCH: JournalEntryType
+JOURNAL_OUTCOME_UNSPECIFIED: JournalOutcome
+JOURNAL_OUTCOME_PENDING: JournalOutcome
+JOURNAL_OUTCOME_DONE: JournalOutcome
+JOURNAL_OUTCOME_FAILED: JournalOutcome
+JOURNAL_OUTCOME_TIMED_OUT: JournalOutcome
+JOURNAL_OUTCOME_RESULT_LOST: JournalOutcome
 
 class SpawnChildrenRequest(_message.Message):
-    __slots__ = ("execution_id", "token", "key", "upload", "offset", "jobs", "last")
+    __slots__ = ("execution_id", "token", "key", "upload", "offset", "jobs", "last", "concurrent")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -31,6 +62,7 @@ class SpawnChildrenRequest(_message.Message):
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     key: str
@@ -38,7 +70,8 @@ class SpawnChildrenRequest(_message.Message):
     offset: int
     jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.Job]
     last: bool
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., last: bool = ...) -> None: ...
+    concurrent: bool
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., last: bool = ..., concurrent: bool = ...) -> None: ...
 
 class SpawnChildrenResponse(_message.Message):
     __slots__ = ("spawn", "count", "index")
@@ -51,7 +84,7 @@ class SpawnChildrenResponse(_message.Message):
     def __init__(self, spawn: _Optional[int] = ..., count: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class CheckWaitRequest(_message.Message):
-    __slots__ = ("execution_id", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout")
+    __slots__ = ("execution_id", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout", "other_signals", "strict")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +93,8 @@ class CheckWaitRequest(_message.Message):
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     REPEAT_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    OTHER_SIGNALS_FIELD_NUMBER: _ClassVar[int]
+    STRICT_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     after_spawn: int
@@ -68,21 +103,25 @@ class CheckWaitRequest(_message.Message):
     signal: str
     repeat: int
     timeout: _duration_pb2.Duration
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    other_signals: _containers.RepeatedScalarFieldContainer[str]
+    strict: bool
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ...) -> None: ...
 
 class CheckWaitResponse(_message.Message):
-    __slots__ = ("outcome", "children", "value", "encoding", "index")
+    __slots__ = ("outcome", "children", "value", "encoding", "index", "entry")
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     CHILDREN_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     ENCODING_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
     outcome: WaitOutcome
     children: _job_pb2.ChildCounts
     value: bytes
     encoding: _execution_pb2.ResultEncoding
     index: int
-    def __init__(self, outcome: _Optional[_Union[WaitOutcome, str]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., index: _Optional[int] = ...) -> None: ...
+    entry: JournalEntry
+    def __init__(self, outcome: _Optional[_Union[WaitOutcome, str]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., index: _Optional[int] = ..., entry: _Optional[_Union[JournalEntry, _Mapping]] = ...) -> None: ...
 
 class CancelChildrenRequest(_message.Message):
     __slots__ = ("execution_id", "token", "spawn")
@@ -181,3 +220,127 @@ class SignalJobResponse(_message.Message):
     existed: bool
     index: int
     def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
+
+class JournalEntry(_message.Message):
+    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns")
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REPEAT_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    START_TIME_FIELD_NUMBER: _ClassVar[int]
+    END_TIME_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    SPAWN_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_SPAWN_FIELD_NUMBER: _ClassVar[int]
+    FAIL_FAST_FIELD_NUMBER: _ClassVar[int]
+    SIGNALS_FIELD_NUMBER: _ClassVar[int]
+    DEADLINE_FIELD_NUMBER: _ClassVar[int]
+    SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    FAILED_SPAWNS_FIELD_NUMBER: _ClassVar[int]
+    position: int
+    type: JournalEntryType
+    name: str
+    repeat: int
+    outcome: JournalOutcome
+    handled: bool
+    concurrent: bool
+    start_time: _timestamp_pb2.Timestamp
+    end_time: _timestamp_pb2.Timestamp
+    value: bytes
+    encoding: _execution_pb2.ResultEncoding
+    error: StepError
+    spawn: int
+    children: _job_pb2.ChildCounts
+    results: _containers.RepeatedCompositeFieldContainer[Child]
+    after_spawn: int
+    through_spawn: int
+    fail_fast: bool
+    signals: _containers.RepeatedScalarFieldContainer[str]
+    deadline: _timestamp_pb2.Timestamp
+    signal: str
+    failed_spawns: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class StepError(_message.Message):
+    __slots__ = ("message", "error_class", "details")
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    message: str
+    error_class: str
+    details: bytes
+    def __init__(self, message: _Optional[str] = ..., error_class: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
+
+class StepCall(_message.Message):
+    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    REPEAT_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    RESULT_LOST_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    repeat: int
+    concurrent: bool
+    error: StepError
+    result_lost: bool
+    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ...) -> None: ...
+
+class GetJournalRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    page_size: int
+    page_token: str
+    read: _job_pb2.ReadOptions
+    start: int
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., start: _Optional[int] = ...) -> None: ...
+
+class GetJournalResponse(_message.Message):
+    __slots__ = ("entries", "next_page_token", "summary", "index")
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[JournalEntry]
+    next_page_token: str
+    summary: _execution_pb2.JournalSummary
+    index: int
+    def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., summary: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class AmendJournalRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "patch", "warning", "unhandled_steps", "unhandled_spawns")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PATCH_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    UNHANDLED_STEPS_FIELD_NUMBER: _ClassVar[int]
+    UNHANDLED_SPAWNS_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    patch: str
+    warning: str
+    unhandled_steps: _containers.RepeatedScalarFieldContainer[str]
+    unhandled_spawns: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., patch: _Optional[str] = ..., warning: _Optional[str] = ..., unhandled_steps: _Optional[_Iterable[str]] = ..., unhandled_spawns: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class AmendJournalResponse(_message.Message):
+    __slots__ = ("patched", "index")
+    PATCHED_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    patched: bool
+    index: int
+    def __init__(self, patched: bool = ..., index: _Optional[int] = ...) -> None: ...

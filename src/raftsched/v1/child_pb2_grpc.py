@@ -62,6 +62,16 @@ class ChildServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_child__pb2.SignalJobRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_child__pb2.SignalJobResponse.FromString,
                 _registered_method=True)
+        self.GetJournal = channel.unary_unary(
+                '/raftsched.v1.ChildService/GetJournal',
+                request_serializer=raftsched_dot_v1_dot_child__pb2.GetJournalRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_child__pb2.GetJournalResponse.FromString,
+                _registered_method=True)
+        self.AmendJournal = channel.unary_unary(
+                '/raftsched.v1.ChildService/AmendJournal',
+                request_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
+                _registered_method=True)
 
 
 class ChildServiceServicer(object):
@@ -107,6 +117,21 @@ class ChildServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetJournal(self, request, context):
+        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+        level 5. Since 0.5.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AmendJournal(self, request, context):
+        """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChildServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -134,6 +159,16 @@ def add_ChildServiceServicer_to_server(servicer, server):
                     servicer.SignalJob,
                     request_deserializer=raftsched_dot_v1_dot_child__pb2.SignalJobRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_child__pb2.SignalJobResponse.SerializeToString,
+            ),
+            'GetJournal': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetJournal,
+                    request_deserializer=raftsched_dot_v1_dot_child__pb2.GetJournalRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_child__pb2.GetJournalResponse.SerializeToString,
+            ),
+            'AmendJournal': grpc.unary_unary_rpc_method_handler(
+                    servicer.AmendJournal,
+                    request_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -274,6 +309,60 @@ class ChildService(object):
             '/raftsched.v1.ChildService/SignalJob',
             raftsched_dot_v1_dot_child__pb2.SignalJobRequest.SerializeToString,
             raftsched_dot_v1_dot_child__pb2.SignalJobResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetJournal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ChildService/GetJournal',
+            raftsched_dot_v1_dot_child__pb2.GetJournalRequest.SerializeToString,
+            raftsched_dot_v1_dot_child__pb2.GetJournalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AmendJournal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ChildService/AmendJournal',
+            raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
+            raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -50,6 +50,12 @@ class ChildServiceStub:
     """Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
     name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
     """
+    GetJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.GetJournalRequest, _child_pb2.GetJournalResponse]
+    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+    level 5. Since 0.5.0.
+    """
+    AmendJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]
+    """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
 
 @_typing.type_check_only
 class ChildServiceAsyncStub(ChildServiceStub):
@@ -73,6 +79,12 @@ class ChildServiceAsyncStub(ChildServiceStub):
     """Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
     name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
     """
+    GetJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.GetJournalRequest, _child_pb2.GetJournalResponse]  # type: ignore[assignment]
+    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+    level 5. Since 0.5.0.
+    """
+    AmendJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]  # type: ignore[assignment]
+    """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
 
 class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
     """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
@@ -123,5 +135,23 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         """Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
         name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
         """
+
+    @_abc_1.abstractmethod
+    def GetJournal(
+        self,
+        request: _child_pb2.GetJournalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_child_pb2.GetJournalResponse, _abc.Awaitable[_child_pb2.GetJournalResponse]]:
+        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
+        level 5. Since 0.5.0.
+        """
+
+    @_abc_1.abstractmethod
+    def AmendJournal(
+        self,
+        request: _child_pb2.AmendJournalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_child_pb2.AmendJournalResponse, _abc.Awaitable[_child_pb2.AmendJournalResponse]]:
+        """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
 
 def add_ChildServiceServicer_to_server(servicer: ChildServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

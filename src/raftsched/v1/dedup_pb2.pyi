@@ -1,5 +1,6 @@
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
+from raftsched.v1 import child_pb2 as _child_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -9,20 +10,22 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished")
+    __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished", "step")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
     keep: _duration_pb2.Duration
     execution_id: int
     keep_while_unfinished: bool
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ...) -> None: ...
+    step: _child_pb2.StepCall
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("claimed", "completed", "result", "owner_token", "expire_time", "index")
@@ -41,16 +44,18 @@ class ClaimResponse(_message.Message):
     def __init__(self, claimed: bool = ..., completed: bool = ..., result: _Optional[bytes] = ..., owner_token: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class CompleteRequest(_message.Message):
-    __slots__ = ("namespace", "key", "token", "result")
+    __slots__ = ("namespace", "key", "token", "result", "step")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
     result: bytes
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ...) -> None: ...
+    step: _child_pb2.StepCall
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
 
 class CompleteResponse(_message.Message):
     __slots__ = ("index",)

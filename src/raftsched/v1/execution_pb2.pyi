@@ -97,7 +97,7 @@ RESULT_ENCODING_JSON: ResultEncoding
 RESULT_ENCODING_JSON_BYTES: ResultEncoding
 
 class Execution(_message.Message):
-    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting")
+    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting", "journal")
     ID_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Execution(_message.Message):
     PARENT_FIELD_NUMBER: _ClassVar[int]
     CHILDREN_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
     id: int
     job_id: int
     scheduled_for: _timestamp_pb2.Timestamp
@@ -166,15 +167,26 @@ class Execution(_message.Message):
     parent: _job_pb2.Parent
     children: _job_pb2.ChildCounts
     waiting: Waiting
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
+    journal: JournalSummary
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ...) -> None: ...
+
+class JournalSummary(_message.Message):
+    __slots__ = ("entries", "warning")
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    entries: int
+    warning: str
+    def __init__(self, entries: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class Waiting(_message.Message):
-    __slots__ = ("signal", "returned")
+    __slots__ = ("signal", "returned", "other_signals")
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     RETURNED_FIELD_NUMBER: _ClassVar[int]
+    OTHER_SIGNALS_FIELD_NUMBER: _ClassVar[int]
     signal: str
     returned: bool
-    def __init__(self, signal: _Optional[str] = ..., returned: bool = ...) -> None: ...
+    other_signals: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, signal: _Optional[str] = ..., returned: bool = ..., other_signals: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("value", "total", "message", "attempt", "report_time")
@@ -442,14 +454,16 @@ class ListFailureGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class ReplayDeadLettersRequest(_message.Message):
-    __slots__ = ("execution_ids", "request_id", "keep_progress")
+    __slots__ = ("execution_ids", "request_id", "keep_progress", "afresh")
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    AFRESH_FIELD_NUMBER: _ClassVar[int]
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     request_id: str
     keep_progress: bool
-    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ...) -> None: ...
+    afresh: bool
+    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ..., afresh: bool = ...) -> None: ...
 
 class ReplayDeadLettersResponse(_message.Message):
     __slots__ = ("new_execution_ids", "index")

@@ -142,7 +142,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +150,13 @@ class LeaseBatch(_message.Message):
         key: int
         value: ProgressReport
         def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[ProgressReport, _Mapping]] = ...) -> None: ...
+    class JournalEntriesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     JOB_IDS_FIELD_NUMBER: _ClassVar[int]
@@ -164,6 +171,8 @@ class LeaseBatch(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     KNOWN_KINDS_FIELD_NUMBER: _ClassVar[int]
     TENANTS_FIELD_NUMBER: _ClassVar[int]
+    HAS_JOURNALS_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -178,7 +187,9 @@ class LeaseBatch(_message.Message):
     progress: _containers.MessageMap[int, ProgressReport]
     known_kinds: int
     tenants: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ...) -> None: ...
+    has_journals: bool
+    journal_entries: _containers.ScalarMap[int, int]
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")

@@ -40,6 +40,8 @@ COMMENTS = {
     'raftsched.v1.LeaseBatch.progress': 'The last progress of earlier attempts, by execution id, for the executions that have any. Since 0.3.0.',
     'raftsched.v1.LeaseBatch.known_kinds': "The batch's kinds are the first `known_kinds` kinds of the previous batch on this stream, followed by `kinds`. So each kind is usually sent once. Always 0 without Hello.uses_exchanges. Since 0.5.0.",
     'raftsched.v1.LeaseBatch.tenants': "Each execution's tenant. If it is empty, JobKind.tenant applies. Always empty without Hello.uses_exchanges. Since 0.5.0.",
+    'raftsched.v1.LeaseBatch.has_journals': 'True if the cluster keeps journals under this lease; see docs/journal-protocol.md. Since 0.5.0.',
+    'raftsched.v1.LeaseBatch.journal_entries': 'The number of entries in each journal that is not empty, by execution id. Since 0.5.0.',
     'raftsched.v1.TraceContext': 'The W3C trace context of the call that led to some executions of a batch.',
     'raftsched.v1.TraceContext.is_link': 'True for a recurring job: start a new trace and link it to the call. If false, make the attempt a child span of the call.',
     'raftsched.v1.Receipt': 'Confirms that the LeaseBatch with this token has arrived.',

@@ -93,9 +93,9 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
     "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
     "Child": {
-        _ANYONE: "ListChildren",
+        _ANYONE: "ListChildren GetJournal",
         _START: "SignalJob",
-        Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren",
+        Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren AmendJournal",
     },
     "Worker": {Rule((ROLE_WORKER,), runs=True): "Connect"},
     "Cluster": {

@@ -49,6 +49,8 @@ ROUTES = (
     Route("GET", "/api/executions/{execution_id}/children", "Child.ListChildren"),
     Route("POST", "/api/executions/{execution_id}/children:spawn", "Child.SpawnChildren"),
     Route("POST", "/api/executions/{execution_id}/children:cancel", "Child.CancelChildren"),
+    Route("GET", "/api/executions/{execution_id}/journal", "Child.GetJournal"),
+    Route("POST", "/api/executions/{execution_id}/journal:amend", "Child.AmendJournal"),
     Route("POST", "/api/executions/{execution_id}:check-wait", "Child.CheckWait"),
     Route("GET", "/api/dead-letter", "Execution.ListDeadLetters"),
     Route("POST", "/api/dead-letter:replay", "Execution.ReplayDeadLetters"),

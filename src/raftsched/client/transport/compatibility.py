@@ -94,6 +94,12 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.JobFilter.parent_job_id": NewField("0.4.0"),
     "raftsched.v1.ExecutionFilter.parent_job_id": NewField("0.4.0"),
     "raftsched.v1.ClaimRequest.keep_while_unfinished": NewField("0.4.0"),
+    "raftsched.v1.ClaimRequest.step": NewField("0.5.0"),
+    "raftsched.v1.CompleteRequest.step": NewField("0.5.0"),
+    "raftsched.v1.SpawnChildrenRequest.concurrent": NewField("0.5.0"),
+    "raftsched.v1.CheckWaitRequest.other_signals": NewField("0.5.0"),
+    "raftsched.v1.CheckWaitRequest.strict": NewField("0.5.0"),
+    "raftsched.v1.ReplayDeadLettersRequest.afresh": NewField("0.5.0"),
     "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }

@@ -3,6 +3,7 @@ from raftsched.internal.v1 import grants_pb2 as _grants_pb2
 from raftsched.internal.v1 import task_versions_pb2 as _task_versions_pb2
 from raftsched.v1 import audit_pb2 as _audit_pb2
 from raftsched.v1 import bulk_pb2 as _bulk_pb2
+from raftsched.v1 import child_pb2 as _child_pb2
 from raftsched.v1 import worker_pb2 as _worker_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -58,7 +59,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "session", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "restrict_session", "lease_many", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "create_many", "intern_profiles", "cancel_backfill", "retry_now", "cancel_jobs_by_key", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "suppress_jobs", "declare_tasks", "amend_journal", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_slice", "pause_queue", "resume_queue", "record_timings", "put_grant", "revoke_grant", "set_access_mode", "spawn_children", "check_wait", "cancel_children", "signal_job")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +119,7 @@ class Command(_message.Message):
     TRIGGER_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     SUPPRESS_JOBS_FIELD_NUMBER: _ClassVar[int]
     DECLARE_TASKS_FIELD_NUMBER: _ClassVar[int]
+    AMEND_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     PUT_LIMIT_FIELD_NUMBER: _ClassVar[int]
     DELETE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PUT_ALERT_RULE_FIELD_NUMBER: _ClassVar[int]
@@ -201,6 +203,7 @@ class Command(_message.Message):
     trigger_workflow: TriggerWorkflow
     suppress_jobs: SuppressJobs
     declare_tasks: _task_versions_pb2.DeclareTasks
+    amend_journal: _child_pb2.AmendJournalRequest
     put_limit: PutLimit
     delete_limit: DeleteLimit
     put_alert_rule: _alerting_pb2.PutAlertRule
@@ -225,7 +228,7 @@ class Command(_message.Message):
     check_wait: CheckWait
     cancel_children: CancelChildren
     signal_job: SignalJob
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., session: _Optional[int] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., keep_notes: _Optional[_Union[KeepNotes, _Mapping]] = ..., restrict_session: _Optional[_Union[RestrictSession, _Mapping]] = ..., lease_many: _Optional[_Union[LeaseMany, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., create_many: _Optional[_Union[CreateMany, _Mapping]] = ..., intern_profiles: _Optional[_Union[InternProfiles, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., retry_now: _Optional[_Union[RetryNow, _Mapping]] = ..., cancel_jobs_by_key: _Optional[_Union[CancelJobsByKey, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., suppress_jobs: _Optional[_Union[SuppressJobs, _Mapping]] = ..., declare_tasks: _Optional[_Union[_task_versions_pb2.DeclareTasks, _Mapping]] = ..., amend_journal: _Optional[_Union[_child_pb2.AmendJournalRequest, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_slice: _Optional[_Union[BulkSlice, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ..., record_timings: _Optional[_Union[RecordTimings, _Mapping]] = ..., put_grant: _Optional[_Union[_grants_pb2.PutGrant, _Mapping]] = ..., revoke_grant: _Optional[_Union[_grants_pb2.RevokeGrant, _Mapping]] = ..., set_access_mode: _Optional[_Union[_grants_pb2.SetAccessMode, _Mapping]] = ..., spawn_children: _Optional[_Union[SpawnChildren, _Mapping]] = ..., check_wait: _Optional[_Union[CheckWait, _Mapping]] = ..., cancel_children: _Optional[_Union[CancelChildren, _Mapping]] = ..., signal_job: _Optional[_Union[SignalJob, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("phase", "session", "execution", "token")
@@ -565,12 +568,14 @@ class CancelJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: bool = ...) -> None: ...
 
 class ReplayDeadLetters(_message.Message):
-    __slots__ = ("executions", "keep_progress")
+    __slots__ = ("executions", "keep_progress", "afresh")
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    AFRESH_FIELD_NUMBER: _ClassVar[int]
     executions: bytes
     keep_progress: bool
-    def __init__(self, executions: _Optional[bytes] = ..., keep_progress: bool = ...) -> None: ...
+    afresh: bool
+    def __init__(self, executions: _Optional[bytes] = ..., keep_progress: bool = ..., afresh: bool = ...) -> None: ...
 
 class DiscardDeadLetters(_message.Message):
     __slots__ = ("executions",)
@@ -965,32 +970,36 @@ class ChangeKeys(_message.Message):
     def __init__(self, completions: _Optional[_Iterable[_Union[CompleteKey, _Mapping]]] = ..., claims: _Optional[_Iterable[_Union[ClaimKey, _Mapping]]] = ...) -> None: ...
 
 class ClaimKey(_message.Message):
-    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished")
+    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished", "step")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEEP_MS_FIELD_NUMBER: _ClassVar[int]
     KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     execution: int
     token: int
     keep_ms: int
     keep_while_unfinished: bool
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ...) -> None: ...
+    step: _child_pb2.StepCall
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
 
 class CompleteKey(_message.Message):
-    __slots__ = ("namespace", "key", "token", "result")
+    __slots__ = ("namespace", "key", "token", "result", "step")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
     result: bytes
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ...) -> None: ...
+    step: _child_pb2.StepCall
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
 
 class PauseQueue(_message.Message):
     __slots__ = ("queue", "note")
@@ -1296,7 +1305,7 @@ class DeleteLimit(_message.Message):
     def __init__(self, scope: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
 
 class SpawnChildren(_message.Message):
-    __slots__ = ("execution", "token", "key", "upload", "offset", "create", "last")
+    __slots__ = ("execution", "token", "key", "upload", "offset", "create", "last", "concurrent")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1304,6 +1313,7 @@ class SpawnChildren(_message.Message):
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     CREATE_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     execution: int
     token: int
     key: str
@@ -1311,10 +1321,11 @@ class SpawnChildren(_message.Message):
     offset: int
     create: CreateJobs
     last: bool
-    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., last: bool = ...) -> None: ...
+    concurrent: bool
+    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., last: bool = ..., concurrent: bool = ...) -> None: ...
 
 class CheckWait(_message.Message):
-    __slots__ = ("execution", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout_ms")
+    __slots__ = ("execution", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout_ms", "other_signals", "strict")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
@@ -1323,6 +1334,8 @@ class CheckWait(_message.Message):
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     REPEAT_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_SIGNALS_FIELD_NUMBER: _ClassVar[int]
+    STRICT_FIELD_NUMBER: _ClassVar[int]
     execution: int
     token: int
     after_spawn: int
@@ -1331,7 +1344,9 @@ class CheckWait(_message.Message):
     signal: str
     repeat: int
     timeout_ms: int
-    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    other_signals: _containers.RepeatedScalarFieldContainer[str]
+    strict: bool
+    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ...) -> None: ...
 
 class CancelChildren(_message.Message):
     __slots__ = ("execution", "token", "spawn")

@@ -1,0 +1,43 @@
+from raftsched.v1 import child_pb2 as _child_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class StoredJournal(_message.Message):
+    __slots__ = ("id", "execution", "length", "is_replayed", "is_afresh", "payload_digest", "strict", "warning", "warning_token", "lease_key")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_FIELD_NUMBER: _ClassVar[int]
+    IS_REPLAYED_FIELD_NUMBER: _ClassVar[int]
+    IS_AFRESH_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    STRICT_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    WARNING_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LEASE_KEY_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    execution: int
+    length: int
+    is_replayed: bool
+    is_afresh: bool
+    payload_digest: bytes
+    strict: bool
+    warning: str
+    warning_token: int
+    lease_key: bytes
+    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., is_afresh: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ...) -> None: ...
+
+class StoredJournalEntry(_message.Message):
+    __slots__ = ("entry", "token", "handled_showings", "waits")
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_SHOWINGS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    entry: _child_pb2.JournalEntry
+    token: int
+    handled_showings: int
+    waits: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ...) -> None: ...
