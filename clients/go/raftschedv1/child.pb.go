@@ -879,7 +879,12 @@ type Child struct {
 	Error      string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	ErrorClass string `protobuf:"bytes,10,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The child's own children; unset if it has spawned none.
-	Children      *ChildCounts `protobuf:"bytes,11,opt,name=children,proto3" json:"children,omitempty"`
+	Children *ChildCounts `protobuf:"bytes,11,opt,name=children,proto3" json:"children,omitempty"`
+	// When the newest execution was created, and when it ended. Since 0.5.0.
+	FireTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=fire_time,json=fireTime,proto3" json:"fire_time,omitempty"`
+	EndTime  *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it. Since 0.5.0.
+	Handled       bool `protobuf:"varint,14,opt,name=handled,proto3" json:"handled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -989,6 +994,27 @@ func (x *Child) GetChildren() *ChildCounts {
 		return x.Children
 	}
 	return nil
+}
+
+func (x *Child) GetFireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FireTime
+	}
+	return nil
+}
+
+func (x *Child) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *Child) GetHandled() bool {
+	if x != nil {
+		return x.Handled
+	}
+	return false
 }
 
 type SignalJobRequest struct {
@@ -1872,7 +1898,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\bchildren\x18\x01 \x03(\v2\x13.raftsched.v1.ChildR\bchildren\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x121\n" +
 	"\x06counts\x18\x03 \x01(\v2\x19.raftsched.v1.ChildCountsR\x06counts\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xf7\x02\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\x81\x04\n" +
 	"\x05Child\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x15\n" +
@@ -1886,7 +1912,10 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\verror_class\x18\n" +
 	" \x01(\tR\n" +
 	"errorClass\x125\n" +
-	"\bchildren\x18\v \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\"\xd8\x01\n" +
+	"\bchildren\x18\v \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x127\n" +
+	"\tfire_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bfireTime\x125\n" +
+	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x18\n" +
+	"\ahandled\x18\x0e \x01(\bR\ahandled\"\xd8\x01\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameR\x04name\x12!\n" +
@@ -2037,8 +2066,8 @@ var file_raftsched_v1_child_proto_goTypes = []any{
 	(ResultEncoding)(0),            // 24: raftsched.v1.ResultEncoding
 	(*ReadOptions)(nil),            // 25: raftsched.v1.ReadOptions
 	(JobState)(0),                  // 26: raftsched.v1.JobState
-	(*JobName)(nil),                // 27: raftsched.v1.JobName
-	(*timestamppb.Timestamp)(nil),  // 28: google.protobuf.Timestamp
+	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
+	(*JobName)(nil),                // 28: raftsched.v1.JobName
 	(*JournalSummary)(nil),         // 29: raftsched.v1.JournalSummary
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
@@ -2054,40 +2083,42 @@ var file_raftsched_v1_child_proto_depIdxs = []int32{
 	26, // 9: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
 	24, // 10: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
 	23, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
-	27, // 12: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	24, // 13: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
-	1,  // 14: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
-	2,  // 15: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
-	28, // 16: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
-	28, // 17: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
-	24, // 18: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
-	15, // 19: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
-	23, // 20: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
-	11, // 21: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
-	28, // 22: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
-	15, // 23: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
-	25, // 24: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
-	14, // 25: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
-	29, // 26: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
-	3,  // 27: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	5,  // 28: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	7,  // 29: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	9,  // 30: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	12, // 31: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	17, // 32: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
-	19, // 33: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
-	4,  // 34: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	6,  // 35: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	8,  // 36: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	10, // 37: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	13, // 38: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	18, // 39: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
-	20, // 40: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
-	34, // [34:41] is the sub-list for method output_type
-	27, // [27:34] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	27, // 12: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
+	27, // 13: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
+	28, // 14: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	24, // 15: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	1,  // 16: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
+	2,  // 17: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
+	27, // 18: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	27, // 19: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	24, // 20: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	15, // 21: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
+	23, // 22: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	11, // 23: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
+	27, // 24: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	15, // 25: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
+	25, // 26: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	14, // 27: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
+	29, // 28: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	3,  // 29: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 30: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	7,  // 31: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	9,  // 32: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	12, // 33: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	17, // 34: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	19, // 35: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	4,  // 36: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	6,  // 37: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	8,  // 38: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	10, // 39: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	13, // 40: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	18, // 41: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	20, // 42: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	36, // [36:43] is the sub-list for method output_type
+	29, // [29:36] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }

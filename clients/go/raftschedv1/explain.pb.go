@@ -72,6 +72,10 @@ const (
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_KEY ExplainReason = 38
 	// Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
 	ExplainReason_EXPLAIN_REASON_MERGED ExplainReason = 39
+	// Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
+	ExplainReason_EXPLAIN_REASON_JOURNAL_WARNING ExplainReason = 70
+	// Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it. Since 0.5.0.
+	ExplainReason_EXPLAIN_REASON_SIGNAL_TOO_LATE ExplainReason = 71
 	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
 	// job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
@@ -139,6 +143,8 @@ var (
 		37: "EXPLAIN_REASON_WAITS_FOR_SIGNAL",
 		38: "EXPLAIN_REASON_WAITS_FOR_KEY",
 		39: "EXPLAIN_REASON_MERGED",
+		70: "EXPLAIN_REASON_JOURNAL_WARNING",
+		71: "EXPLAIN_REASON_SIGNAL_TOO_LATE",
 		40: "EXPLAIN_REASON_NOT_DUE",
 		41: "EXPLAIN_REASON_JITTER",
 		42: "EXPLAIN_REASON_FIRE_BACKLOG",
@@ -188,6 +194,8 @@ var (
 		"EXPLAIN_REASON_WAITS_FOR_SIGNAL":      37,
 		"EXPLAIN_REASON_WAITS_FOR_KEY":         38,
 		"EXPLAIN_REASON_MERGED":                39,
+		"EXPLAIN_REASON_JOURNAL_WARNING":       70,
+		"EXPLAIN_REASON_SIGNAL_TOO_LATE":       71,
 		"EXPLAIN_REASON_NOT_DUE":               40,
 		"EXPLAIN_REASON_JITTER":                41,
 		"EXPLAIN_REASON_FIRE_BACKLOG":          42,
@@ -657,7 +665,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\x80\f\n" +
+	"errorClass*\xc8\f\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -685,7 +693,9 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"!EXPLAIN_REASON_WAITS_FOR_CHILDREN\x10$\x12#\n" +
 	"\x1fEXPLAIN_REASON_WAITS_FOR_SIGNAL\x10%\x12 \n" +
 	"\x1cEXPLAIN_REASON_WAITS_FOR_KEY\x10&\x12\x19\n" +
-	"\x15EXPLAIN_REASON_MERGED\x10'\x12\x1a\n" +
+	"\x15EXPLAIN_REASON_MERGED\x10'\x12\"\n" +
+	"\x1eEXPLAIN_REASON_JOURNAL_WARNING\x10F\x12\"\n" +
+	"\x1eEXPLAIN_REASON_SIGNAL_TOO_LATE\x10G\x12\x1a\n" +
 	"\x16EXPLAIN_REASON_NOT_DUE\x10(\x12\x19\n" +
 	"\x15EXPLAIN_REASON_JITTER\x10)\x12\x1f\n" +
 	"\x1bEXPLAIN_REASON_FIRE_BACKLOG\x10*\x12\x1e\n" +

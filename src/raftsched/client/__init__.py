@@ -132,6 +132,7 @@ from raftsched.client.forecasts import (
 )
 from raftsched.client.health import ClusterHealth, HealthProblem, HealthProblemKind, Verdict
 from raftsched.client.input_warnings import InputWarning
+from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended
@@ -159,6 +160,7 @@ from raftsched.client.values import (
     Job,
     JobSpec,
     JobState,
+    JournalSummary,
     KeyClaim,
     Limit,
     LimitScope,
@@ -317,6 +319,10 @@ __all__ = [
     "JobSpec",
     "JobState",
     "JobStateForbids",
+    "JournalEntry",
+    "JournalEntryType",
+    "JournalOutcome",
+    "JournalSummary",
     "Kept",
     "KeyBusy",
     "KeyClaim",

@@ -63,6 +63,8 @@ class BulkAction:
     end_time: datetime | None
     # Whether each replay starts with the last progress of its dead letter.
     keep_progress: bool = False
+    # Whether each replay starts with an empty journal.
+    afresh: bool = False
 
 
 def bulk_action_value(action: bulk_pb2.BulkAction) -> BulkAction:

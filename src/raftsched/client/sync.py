@@ -194,6 +194,7 @@ class SyncClient:
     retry = _blocking(Client.retry)
     executions = _iterating(Client.executions)
     children = _iterating(Client.children)
+    journal = _iterating(Client.journal)
     signal = _blocking(Client.signal)
     signal_execution = _blocking(Client.signal_execution)
     find_executions = _iterating(Client.find_executions)

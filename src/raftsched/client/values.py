@@ -203,6 +203,13 @@ class Child:
     error_class: str
     # The child's own children, if it has spawned any.
     children: ChildCounts | None
+    # When the newest execution was created, and when it ended.
+    fire_time: datetime | None = field(default=None, compare=False)
+    end_time: datetime | None = field(default=None, compare=False)
+    # For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.
+    handled: bool = field(default=False, compare=False)
+    # The decoded result. Only `Client.children` sets it, and only with `with_values`.
+    value: Any = field(default=None, compare=False)
 
 
 @frozen(kw_only=True)
@@ -213,6 +220,17 @@ class Waiting:
     signal: str
     # True if the handler has returned. The execution then ends with its last child, and does not run again.
     returned: bool
+    # The further signals, any of which ends the wait too.
+    other_signals: tuple[str, ...] = ()
+
+
+@frozen(kw_only=True)
+class JournalSummary:
+    """Describes the journal that `Client.journal` lists."""
+
+    entries: int
+    # The latest mistake that would have failed a strict handler, such as a run that has left its journal.
+    warning: str
 
 
 @frozen(kw_only=True)
@@ -384,6 +402,8 @@ class Execution:
     children: ChildCounts | None = field(default=None, compare=False)
     # Set while the execution is SNOOZED in a wait. `retry_time` is then the wait's timeout, or None.
     waiting: Waiting | None = field(default=None, compare=False)
+    # None if the execution has no journal.
+    journal: JournalSummary | None = field(default=None, compare=False)
 
 
 @frozen(kw_only=True)

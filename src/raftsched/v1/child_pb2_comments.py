@@ -40,6 +40,8 @@ COMMENTS = {
     'raftsched.v1.Child.execution_id': 'The newest execution; 0 if the job has not fired.',
     'raftsched.v1.Child.error': 'Why the child ended without success.',
     'raftsched.v1.Child.children': "The child's own children; unset if it has spawned none.",
+    'raftsched.v1.Child.fire_time': 'When the newest execution was created, and when it ended. Since 0.5.0.',
+    'raftsched.v1.Child.handled': 'For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it. Since 0.5.0.',
     'raftsched.v1.SignalJobRequest.id': 'A job that runs once, by id or by name. For a recurring job, name one of its executions instead.',
     'raftsched.v1.SignalJobRequest.signal': '1–200 characters. A job, or an execution of a recurring job, takes up to 100 signals.',
     'raftsched.v1.SignalJobRequest.value': 'Up to 64 KiB.',

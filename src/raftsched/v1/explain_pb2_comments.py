@@ -34,6 +34,8 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WAITS_FOR_CHILDREN': 'The execution is suspended until its children have ended, or until a signal comes. Since 0.4.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WAITS_FOR_KEY': 'Another job with the same job key has begun, and must end first. Since 0.4.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_MERGED': 'Only in `also`: the job stands for several sends with its job key. Since 0.4.0.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_JOURNAL_WARNING': 'Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_SIGNAL_TOO_LATE': 'Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it. Since 0.5.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NOT_DUE': 'The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the job is not due yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_JITTER': "The scheduled time has come, but the job's jitter delays it.",
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_FIRE_BACKLOG': 'The job is due, and the cluster has not fired it yet.',

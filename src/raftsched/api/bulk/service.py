@@ -162,6 +162,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        if action.afresh:
+            await require_level(levels.JOURNALS, self._gate, context, "action.afresh")
         if action.keep_progress:
             await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "action.keep_progress")
         await require_level(levels.BULK_ACTIONS, self._gate, context)
@@ -306,8 +308,11 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     check_text(action.note, limits.PAUSE_NOTE_MAX_LENGTH, "action.note")
     if action.note and action.kind != bulk_pb2.BULK_KIND_PAUSE_JOBS:
         raise InvalidField("is only for PAUSE_JOBS", field="action.note")
-    if action.keep_progress and action.kind != bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
-        raise InvalidField("is only for REPLAY_DEAD_LETTERS", field="action.keep_progress")
+    for option in ("keep_progress", "afresh"):
+        if getattr(action, option) and action.kind != bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
+            raise InvalidField("is only for REPLAY_DEAD_LETTERS", field=f"action.{option}")
+    if action.afresh and action.keep_progress:
+        raise InvalidField("cannot be combined with keep_progress", field="action.afresh")
     return action
 
 

@@ -32,7 +32,7 @@ from raftsched.model.phrases import counted
 SHORT_WAIT_S = 2.0
 
 # The options of a command that its bulk action takes too.
-_ACTION_SETTINGS = ("note", "keep_progress")
+_ACTION_SETTINGS = ("note", "keep_progress", "afresh")
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
 _NAMED_BY = {
     "job": "either the job's id or its name",
@@ -95,6 +95,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
             if is_named and mode.dry_run:
                 raise click.UsageError("--dry-run goes with a filter or --all")
+            if named.get("afresh") and named.get("keep_progress"):
+                raise click.UsageError("give either --afresh or --keep-progress")
             if not is_named:
                 refuse_doubtful_options()
             if is_named or is_listed:

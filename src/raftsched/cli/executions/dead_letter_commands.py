@@ -28,6 +28,7 @@ def dead_letter() -> None:
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @click.option("--keep-progress", is_flag=True, help="Continue from the last progress of each dead letter.")
+@click.option("--afresh", is_flag=True, help="Start with an empty journal, so that all steps and spawns happen again.")
 @connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
 def replay(
     connection: Connection,
@@ -36,11 +37,15 @@ def replay(
     request_id: str | None,
     wait: bool,
     keep_progress: bool,
+    afresh: bool,
 ) -> None:
     """Run dead letters again.
 
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
     twice.
+
+    A handler with steps, children or waits continues its journal, and repeats only the failures that it has not
+    handled. With --afresh, or after a change of the payload, it starts over, and its unfinished children are cancelled.
 
     Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
     with 1.
@@ -63,9 +68,9 @@ def replay(
     with connection.client() as client:
         if not execution_ids:
             dead_letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
-            pairs, refused = _replay_each(client, dead_letters, keep_progress=keep_progress)
+            pairs, refused = _replay_each(client, dead_letters, keep_progress=keep_progress, afresh=afresh)
         else:
-            replays = client.replay(execution_ids, keep_progress=keep_progress, request_id=request_id)
+            replays = client.replay(execution_ids, keep_progress=keep_progress, afresh=afresh, request_id=request_id)
             pairs = list(zip(execution_ids, replays, strict=True))
     document: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
     if refused:
@@ -84,7 +89,7 @@ def replay(
 
 
 def _replay_each(
-    client: SyncClient, dead_letters: Sequence[Execution], *, keep_progress: bool
+    client: SyncClient, dead_letters: Sequence[Execution], *, keep_progress: bool, afresh: bool
 ) -> tuple[list[tuple[int, int]], dict[int, str]]:
     """Replays dead letters in batches. Returns the (old id, new id) pairs, and the reason for each refused id.
 
@@ -98,7 +103,7 @@ def _replay_each(
     while waiting:
         batch = waiting[:BATCH_REPLAYS]
         try:
-            pairs += zip(batch, client.replay(batch, keep_progress=keep_progress), strict=True)
+            pairs += zip(batch, client.replay(batch, keep_progress=keep_progress, afresh=afresh), strict=True)
             waiting = waiting[len(batch) :]
         except RaftschedError as error:
             number = int(error.metadata.get("execution", "0"))

@@ -44,6 +44,7 @@ class BulkCalls(ClientPart):
         preview: BulkPreview | None = None,
         note: str = "",
         keep_progress: bool = False,
+        afresh: bool = False,
         request_id: str | None = None,
         **where: Any,
     ) -> BulkAction:
@@ -60,9 +61,10 @@ class BulkCalls(ClientPart):
                 measures its progress against the preview's count.
             note: For PAUSE_JOBS, the note to set on the paused jobs.
             keep_progress: For REPLAY_DEAD_LETTERS, starts each replay with the last progress of its dead letter.
+            afresh: For REPLAY_DEAD_LETTERS, starts each replay with an empty journal; see `replay`.
             where: The keywords of JobFilter or ExecutionFilter, depending on `kind`. An empty value is rejected.
         """
-        action = self._bulk_action(kind, where, all=all, note=note, keep_progress=keep_progress)
+        action = self._bulk_action(kind, where, all=all, note=note, keep_progress=keep_progress, afresh=afresh)
         if preview is not None:
             require(preview, BulkPreview, "preview")
             action.newest_id, action.expected = preview.newest_id, preview.count

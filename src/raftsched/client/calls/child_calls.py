@@ -1,31 +1,59 @@
-"""Client methods for children and signals. A handler spawns and waits through its context; see `family.py`."""
+"""Client methods for children, signals and journals. A handler spawns and waits through its context instead."""
 
 from collections.abc import AsyncIterator
 from typing import Any
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
+from raftsched.client.journals import JournalEntry, journal_entry_value
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
-from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json
+from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json, value_or_bytes
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2
 
 
 class ChildCalls(ClientPart):
-    """The methods of Client for children and signals. They need cluster level 4."""
+    """The methods of Client for children, signals and journals. Children and signals need cluster level 4."""
 
     def children(
-        self, execution_id: int, *, failed_only: bool = False, page_size: int = 0, linearizable: bool = False
+        self,
+        execution_id: int,
+        *,
+        spawn: int = 0,
+        failed_only: bool = False,
+        with_values: bool = False,
+        page_size: int = 0,
+        linearizable: bool = False,
     ) -> AsyncIterator[Child]:
-        """Lists an execution's direct children, in the order of spawning. Raises ExecutionNotFound."""
+        """Lists an execution's direct children, in the order of spawning. Raises ExecutionNotFound.
+
+        `spawn` selects one spawn, by its number in the journal. `with_values` sets `Child.value`.
+        """
         request = build(
-            child_pb2.ListChildrenRequest, execution_id=execution_id, failed_only=failed_only, page_size=page_size
+            child_pb2.ListChildrenRequest,
+            execution_id=execution_id,
+            spawn=spawn,
+            failed_only=failed_only,
+            with_results=with_values,
+            page_size=page_size,
         )
         pages = self._pages(lambda stubs: stubs.children.ListChildren, request, linearizable)
-        return self._items(pages, lambda page: (from_message(Child, child) for child in page.children))
+        return self._items(pages, lambda page: map(_child_value, page.children))
+
+    def journal(
+        self, execution_id: int, *, start: int = 0, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[JournalEntry]:
+        """Lists an execution's steps, spawns and waits in order, from the position `start`. Raises ExecutionNotFound.
+
+        A replay continues its dead letter's journal, so both list the same entries. The list is empty below cluster
+        level 5.
+        """
+        request = build(child_pb2.GetJournalRequest, execution_id=execution_id, start=start, page_size=page_size)
+        pages = self._pages(lambda stubs: stubs.children.GetJournal, request, linearizable)
+        return self._items(pages, lambda page: map(journal_entry_value, page.entries))
 
     async def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to a job that runs once. Its handler gets `value` from `context.wait(signal=name)`.
@@ -52,3 +80,7 @@ class ChildCalls(ClientPart):
         )
         self._index = max(self._index, response.index)
         return not response.existed
+
+
+def _child_value(child: child_pb2.Child) -> Child:
+    return from_message(Child, child, value=value_or_bytes(child.result, child.encoding))

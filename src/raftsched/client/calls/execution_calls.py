@@ -105,11 +105,20 @@ class ExecutionCalls(ClientPart):
         return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
     async def replay(
-        self, execution_ids: Iterable[int], *, keep_progress: bool = False, request_id: str | None = None
+        self,
+        execution_ids: Iterable[int],
+        *,
+        keep_progress: bool = False,
+        afresh: bool = False,
+        request_id: str | None = None,
     ) -> Sequence[int]:
         """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
 
         With `keep_progress`, each starts with the last progress of its dead letter. That needs cluster level 4.
+
+        A replay continues its dead letter's journal, unless the payload has changed. With `afresh`, it always starts
+        with an empty journal, so all steps and spawns happen again, and the dead letter's unfinished children are
+        cancelled. That excludes `keep_progress`, and needs cluster level 5.
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.
@@ -124,6 +133,7 @@ class ExecutionCalls(ClientPart):
             request = build(
                 execution_pb2.ReplayDeadLettersRequest,
                 keep_progress=keep_progress,
+                afresh=afresh,
                 request_id=f"{key}/{first // BATCH_REPLAYS}",
             )
             with counted_from(first):

@@ -28,6 +28,9 @@ class ExplainReason(StrEnum):
       0.4.0.
     * WAITS_FOR_KEY: Another job with the same job key has begun, and must end first. Since 0.4.0.
     * MERGED: Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
+    * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
+    * SIGNAL_TOO_LATE: Only in `also`: a signal came after its wait had timed out, and the handler had gone on without
+      it. Since 0.5.0.
     * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one
       means that the job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
@@ -73,6 +76,8 @@ class ExplainReason(StrEnum):
     WAITS_FOR_SIGNAL = "WAITS_FOR_SIGNAL"
     WAITS_FOR_KEY = "WAITS_FOR_KEY"
     MERGED = "MERGED"
+    JOURNAL_WARNING = "JOURNAL_WARNING"
+    SIGNAL_TOO_LATE = "SIGNAL_TOO_LATE"
     NOT_DUE = "NOT_DUE"
     JITTER = "JITTER"
     FIRE_BACKLOG = "FIRE_BACKLOG"

@@ -293,6 +293,7 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         parent=from_message(values.Parent, execution.parent) if execution.HasField("parent") else None,
         children=from_message(values.ChildCounts, execution.children) if execution.HasField("children") else None,
         waiting=from_message(values.Waiting, execution.waiting) if execution.HasField("waiting") else None,
+        journal=from_message(values.JournalSummary, execution.journal) if execution.HasField("journal") else None,
         progress=_progress(execution.progress) if execution.HasField("progress") else None,
     )
 

@@ -123,6 +123,14 @@ def decoder_of(kind: type) -> Callable[[bytes], Any]:
     return decode
 
 
+def value_or_bytes(result: bytes, encoding: int) -> Any:
+    """Decodes a result for a listing, which one malformed result must not fail. Such a result stays bytes."""
+    try:
+        return _as_returned(with_encoding(result, encoding))
+    except (ValueError, RecursionError):
+        return result
+
+
 def _as_text(result: bytes) -> str:
     is_quoted = isinstance(result, JsonResult | JsonBytesResult) and result.lstrip().startswith(b'"')
     return str(json.loads(result)) if is_quoted else result.decode()

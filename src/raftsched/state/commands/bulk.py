@@ -230,7 +230,9 @@ def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2
 
 
 def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
-    replay = command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution), keep_progress=action.keep_progress)
+    replay = command_pb2.ReplayDeadLetters(
+        executions=keys.pack_id(execution), keep_progress=action.keep_progress, afresh=action.afresh
+    )
     apply_replay_dead_letters(context, replay)
 
 
