@@ -1,7 +1,7 @@
 """The main loop of a handler process, and the messages on its pipe to the worker (see processes.py).
 
-The worker sends a Run. The process sends any number of Logged, Noted and CallRequest messages, then one Outcome. A
-Prepare may precede the first Run, and gets an Outcome too.
+The worker sends a Run. The process sends any number of Logged, Noted and CallRequest messages, then one Outcome.
+Prepare messages precede a handler's first Run, and each gets an Outcome too.
 """
 
 import contextvars
@@ -39,9 +39,11 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """Asks the process to run the `on_process_start` hooks, before any handler is imported."""
+    """Asks the process to run the `on_process_start` hooks, or to import a handler."""
 
-    hooks: Sequence[Callable[[], object]]
+    hooks: Sequence[Callable[[], object]] = ()
+    # Unpickling the message imports this function.
+    function: Callable[..., Any] | None = None
 
 
 @dataclass(frozen=True, slots=True)

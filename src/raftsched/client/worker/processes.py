@@ -5,11 +5,13 @@ and process_child.py is the child's side.
 """
 
 import contextlib
+import math
 import multiprocessing
 import multiprocessing.connection
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable
 from functools import cached_property
 from multiprocessing import resource_tracker
@@ -19,7 +21,7 @@ from typing import Any
 
 from raftsched.client import tracing
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.failure_reports import PlainFailure, Report, ReportedFailure
 from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.hooks import Hook
@@ -36,6 +38,16 @@ from raftsched.client.worker.threads import DaemonThreads
 _CHECK_INTERVAL_S = 0.5
 # A recycled process gets this long to finish its threads and run its `atexit` functions.
 _EXIT_TIMEOUT_S = 2.0
+# A run timeout counts from the lease. If a process's start took most of it, the timeout would kill the process, and the
+# next attempt would need a new one. So an attempt that has waited for the first share of its run timeout is snoozed:
+# when the process is ready, or at the second share. The process stays for the next attempt.
+_TOLERATED_START_SHARE = 0.1
+_AWAITED_START_SHARE = 0.5
+_STARTING = Report("its process had to start", classes=("raftsched.ProcessStarting",), retry_after_ms=1, snooze=True)
+# A start that has taken this long probably hangs. Attempts are no longer snoozed for it, so a run timeout kills it.
+_MAX_START_S = 300.0
+# Stands for the `on_process_start` hooks among the names of handlers.
+_HOOKS = "<hooks>"
 # Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
 
@@ -66,7 +78,8 @@ class HandlerProcesses:
         self._recycling = recycling or Recycling()
         self._threads = threads
         self._limit = limit
-        # Processes without an attempt. Some may have died, and are discarded when they are next picked.
+        # Processes without an attempt. The last is picked first, and those that are still starting are at the front.
+        # Some may have died, and are discarded when they are next picked.
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
@@ -102,6 +115,9 @@ class HandlerProcesses:
             raise
         finally:
             del self._busy[context]
+        if outcome is None:
+            self._idle.insert(0 if child.is_starting else len(self._idle), child)
+            raise ReportedFailure(_STARTING)
         child.jobs += 1
         if self._recycling.is_due(context.handler, child.jobs, outcome.memory_bytes):
             # A thread waits for the process to exit, because waiting here would count towards the attempt's run
@@ -117,7 +133,8 @@ class HandlerProcesses:
     def _idle_child(self) -> "_Child | None":
         while self._idle:
             child = self._idle.pop()
-            if child.alive:
+            # If a process has crashed during its start, an attempt must report that.
+            if child.alive or child.is_starting:
                 return child
         return None
 
@@ -151,26 +168,32 @@ class _Child:
         # The process and the worker's end of its pipe; None until the first `call`, which sets both under `_lock`.
         self._process: BaseProcess | None = None
         self._connection: Connection | None = None
-        # The names of the handlers that this process has imported. A handler's first call also sends the worker's
-        # logger settings, because importing its module may reconfigure logging.
+        # The names of the handlers that this process has run. A handler's first call also sends the worker's logger
+        # settings, because importing its module may reconfigure logging.
         self._handlers_run: set[str] = set()
-        # Whether the `on_process_start` hooks have run in this process.
-        self._is_prepared = False
+        # What the process has prepared: handlers by name, and `_HOOKS`.
+        self._prepared: set[str] = set()
+        # What the unanswered Prepare message is for, if there is one, and when it was sent. It can outlast a `call`.
+        self._preparing: str | None = None
+        self._preparing_since_s = 0.0
 
-    def call(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...]) -> Outcome:
+    def call(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...]) -> Outcome | None:
+        """Runs the handler. Returns None instead if the process's start has used too much of the run timeout."""
+        began_s = time.monotonic()
         connection = self._start()
         block, index = context.location
         loggers = () if context.handler in self._handlers_run else logger_settings()
         batch = block.single(index).SerializeToString()
         try:
-            if hooks and not self._is_prepared:
-                connection.send(Prepare(hooks))
-                if isinstance(prepared := self._receive(connection), Outcome) and prepared.report is not None:
-                    # A hook has failed. The next attempt gets a fresh process, so that the hooks before the failed one
-                    # do not run twice in one process.
-                    self.kill()
-                    return prepared
-                self._is_prepared = True
+            if self._preparing is not None or context.handler not in self._prepared:
+                timeout_s = block.settings_of(index).run_timeout_ms / 1000 or math.inf
+                if self.is_starting and began_s - self._preparing_since_s > _MAX_START_S and not connection.poll():
+                    timeout_s = math.inf
+                needed = {_HOOKS: Prepare(hooks), context.handler: Prepare(function=function)}
+                if failure := self._prepare(connection, needed, began_s + timeout_s * _AWAITED_START_SHARE):
+                    return failure
+                if self._preparing is not None or time.monotonic() - began_s > timeout_s * _TOLERATED_START_SHARE:
+                    return None
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
             while not isinstance(message := self._receive(connection), Outcome):
                 if isinstance(message, CallRequest):
@@ -182,6 +205,36 @@ class _Child:
         if message.began:
             self._handlers_run.add(context.handler)
         return message
+
+    def _prepare(self, connection: Connection, needed: dict[str, Prepare], until_s: float) -> Outcome | None:
+        """Has the process prepare what it lacks of `needed`, and waits for that until `until_s` at most.
+
+        Returns the outcome of a needed preparation that has failed.
+        """
+        while True:
+            if self._preparing is None:
+                missing = next((name for name in needed if name not in self._prepared), None)
+                if missing is None:
+                    return None
+                connection.send(needed[missing])
+                self._preparing, self._preparing_since_s = missing, time.monotonic()
+            if until_s != math.inf and not connection.poll(min(until_s - time.monotonic(), _MAX_START_S)):
+                return None
+            outcome = self._receive(connection)
+            name, self._preparing = self._preparing, None
+            if not isinstance(outcome, Outcome) or outcome.report is None:
+                self._prepared.add(name)
+            elif name in needed:
+                if name == _HOOKS:
+                    # The next attempt gets a fresh process, so that the hooks before the failed one do not run twice
+                    # in one process.
+                    self.kill()
+                return outcome
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether an attempt has left the process while it was running its hooks or importing a handler."""
+        return self._preparing is not None and not self._killed
 
     def _receive(self, connection: Connection) -> Logged | Noted | CallRequest | Outcome:
         """Blocks until the next message arrives. Raises EOFError if the process has exited."""

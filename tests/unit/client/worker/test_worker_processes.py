@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -255,3 +256,29 @@ async def test_a_process_killed_just_after_its_outcome_is_not_reused() -> None:
     assert await processes.run(handlers.return_upstreams, context()) != pid
     processes.close()
     threads.close()
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_run_timeout_kills_a_starting_process_only_if_it_hangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hangs: bool
+) -> None:
+    os.mkfifo(gate := tmp_path / "gate")
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, processes=1)
+        worker.handler("pid", process=True)(handlers.write_pid)
+        worker.on_process_start(partial(Path.read_text, gate))
+        async with serving(worker):
+            (early,) = cluster.add("pid", payload=str(tmp_path).encode(), run_timeout_ms=2_000)
+            await cluster.until(lambda: cluster.all_messages("fail"))
+            (first,) = cluster.all_messages("fail")[0].failures
+            assert (first.execution_id, first.error_class) == (early.id, "raftsched.ProcessStarting")
+            assert first.snooze
+            if hangs:
+                monkeypatch.setattr("raftsched.client.worker.processes._MAX_START_S", 0.0)
+                (late,) = cluster.add("pid", run_timeout_ms=200)
+                await cluster.until(lambda: "run timeout of 200 ms exceeded" in late.errors)
+            else:
+                # The gate opens only once, so a second process would never become ready.
+                await asyncio.to_thread(gate.write_text, "")
+                (late,) = cluster.add("pid", payload=str(tmp_path).encode())
+                await cluster.until(lambda: late.state == "SUCCEEDED")
