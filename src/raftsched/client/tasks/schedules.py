@@ -52,6 +52,8 @@ class Registrar:
         self.has_schedules = bool(self._specs)
         # The number of rounds that have ended without an error.
         self.rounds = 0
+        # True until the cluster has accepted the tasks. It ignores those of a session that has just ended.
+        self._is_starting = True
         # The schedules without a task that have been logged.
         self._orphans: set[str] = set()
 
@@ -69,18 +71,23 @@ class Registrar:
         if not self.rounds and not self.is_needed and not await _may_edit(client):
             raise PermissionDenied("Registering schedules needs the role editor.")
         try:
-            effects = await self._sync(client, session, with_tasks=not self.rounds)
+            effects = await self._sync(client, session, with_tasks=self._is_starting)
         except NodeTooOld:
-            effects = await self._voter.run_round(client)
+            effects = await self._vote(client)
         except RaftschedError:
             self._voter.forget_votes()
             raise
         self.rounds += 1
         return effects
 
+    async def _vote(self, client: Client) -> list[Ensured]:
+        effects = await self._voter.run_round(client)
+        self._is_starting = False
+        return effects
+
     async def _sync(self, client: Client, session: int, *, with_tasks: bool) -> list[Ensured]:
         request = build(
-            apply_pb2.SyncSchedulesRequest, namespace=client.namespace, session=session, is_starting=not self.rounds
+            apply_pb2.SyncSchedulesRequest, namespace=client.namespace, session=session, is_starting=self._is_starting
         )
         if with_tasks:
             request.tasks.CopyFrom(self._task_set(client.namespace))
@@ -92,6 +99,7 @@ class Registrar:
             raise with_task_name(error, [*self._specs], "tasks.jobs") from None
         if response.wants_tasks and not with_tasks:
             return await self._sync(client, session, with_tasks=True)
+        self._is_starting &= response.wants_tasks
         for name in sorted({*response.orphans} - self._orphans):
             self._orphans.add(name)
             logger.warning(NO_TASK_WARNING, name)

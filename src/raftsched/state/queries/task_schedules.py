@@ -78,7 +78,8 @@ class Decision:
             return True
         declared = get_declaration(self._view, self._key(schedule.name)) or Declaration()
         state = self._state(declared)
-        if schedule.is_finite and not is_starting and state in (None, rows.JOB_COMPLETED):
+        has_ended = state == rows.JOB_COMPLETED and declared.task_definition in (b"", schedule.definition)
+        if schedule.is_finite and not is_starting and (has_ended or state is None):
             # The schedule has reached its end, and its job may have been deleted.
             return False
         is_same = declared.task_definition == schedule.definition

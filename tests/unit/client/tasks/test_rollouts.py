@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -284,6 +285,22 @@ async def test_a_schedule_that_has_reached_its_end_does_not_start_again(fleet: F
     await fleet.client.delete("a")
     await fleet.wait()
     assert ([job async for job in fleet.client.list()], len(fleet.ran)) == ([], 1)
+
+
+async def test_a_finite_schedule_starts_although_the_first_session_is_lost(fleet: Fleet) -> None:
+    finite = registrar({"a": 1}, every=EVERY_S, max_runs=3)
+    fleet.core.close_session(lost := fleet.open_session({}))
+    for session in (lost, fleet.open_session({})):
+        await finite.run_round(fleet.client, session)
+    assert await fleet.stored() == {"a": 1}
+
+
+async def test_a_rollback_continues_a_schedule_that_the_newer_version_has_ended(fleet: Fleet) -> None:
+    early, late = (datetime.fromtimestamp(START_MS / 1000 + seconds, UTC) for seconds in (6, 26))
+    await fleet.start({"a": 1}, every=EVERY_S, end=late)
+    fleet.stop(await fleet.start({"a": 1}, every=EVERY_S, end=early))
+    await fleet.wait(40)
+    assert [second for _, second in fleet.ran] == [5, 20, 25]
 
 
 async def test_an_invalid_version_does_not_count(fleet: Fleet) -> None:
