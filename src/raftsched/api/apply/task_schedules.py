@@ -170,6 +170,8 @@ class _Planner:
         plan.declared.task_definition, plan.change.task_revision = definition, self._decide(ctx).revision
         if plan.result.outcome == apply_pb2.ENSURE_OUTCOME_REVIVED:
             _keep_pause(plan, ctx)
+        for pause in plan.change.pauses:
+            plan.command.audit.changes.add(field="note", after=pause.note)
         return plan
 
     def _plan_removal(self, listed: command_pb2.Declaration, ctx: PlanContext) -> Plan:

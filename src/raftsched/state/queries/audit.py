@@ -109,6 +109,9 @@ def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | 
         verb = record.action.partition(".")[2]
         if verb.startswith(("pause", "resume")):
             return record if verb.startswith("pause") else None
+        if verb in ("create", "replace") and any(one.field == "note" for one in record.changes):
+            # A task's schedule has inherited the pause of its previous job.
+            return record
     return None
 
 

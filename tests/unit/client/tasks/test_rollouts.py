@@ -264,10 +264,15 @@ async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
     assert await fleet.client.apply([], application="tasks.shop", prune=True, take_over=True) == []
     assert await registrar({}).register(fleet.client) == []
     await fleet.start({"a": 2})
-    await fleet.client.cancel("a")
-    await fleet.wait()
+    for _ in range(3):
+        await fleet.client.cancel("a")
+        await fleet.wait()
     job = await fleet.client.get("a")
     assert (job.state, job.pause_note, fleet.ran) == (JobState.PAUSED, "deletes too much", [])
+    await fleet.client.resume("a")
+    await fleet.client.cancel("a")
+    await fleet.wait()
+    assert (await fleet.client.get("a")).state is JobState.SCHEDULED
 
 
 async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> None:
