@@ -71,7 +71,11 @@ class Registrar:
         if not self.rounds and not self.is_needed and not await _may_edit(client):
             raise PermissionDenied("Registering schedules needs the role editor.")
         try:
-            effects = await self._sync(client, session, with_tasks=self._is_starting)
+            if self._voter.superseded:
+                # If the level rises during a rollout, declaring would make this older version the newest.
+                effects = await self._vote(client)
+            else:
+                effects = await self._sync(client, session, with_tasks=self._is_starting)
         except NodeTooOld:
             effects = await self._vote(client)
         except RaftschedError:

@@ -308,6 +308,21 @@ async def test_a_rollback_continues_a_schedule_that_the_newer_version_has_ended(
     assert [second for _, second in fleet.ran] == [5, 20, 25]
 
 
+@pytest.mark.parametrize("order", [1, -1])
+async def test_a_level_that_rises_during_a_rollout_keeps_the_newer_schedule(fleet: Fleet, order: int) -> None:
+    await fleet.start({"a": 1}, votes=True)
+    new = await fleet.start({"a": 2}, votes=True)
+    await fleet.wait()
+    for worker in fleet.workers[::order] * 6:
+        worker.votes = False
+        await fleet.run_round(worker)
+        assert await fleet.stored() == {"a": 2}
+    fleet.stop(new)
+    await fleet.wait(30)
+    job = await fleet.client.get("a")
+    assert (job.priority, job.labels) == (1, {})
+
+
 async def test_an_invalid_version_does_not_count(fleet: Fleet) -> None:
     with pytest.raises(InvalidField, match=r"^a\.cron"):
         await fleet.start({"a": 1}, cron="61 * * * *")

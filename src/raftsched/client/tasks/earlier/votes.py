@@ -96,6 +96,8 @@ class Voter:
         # The other owners that this code's schedules had in the last round. Each may be this application, renamed.
         self._other_owners: set[str] = set()
         self._logged: set[str] = set()
+        # The names of the schedules that were last seen with a newer version's definition.
+        self.superseded: set[str] = set()
 
     async def register(self, client: Client) -> list[Ensured]:
         """Makes every change at once, without a vote, and returns the effect on each schedule."""
@@ -160,6 +162,7 @@ class Voter:
                 continue
             chosen[name] = self._new_labels(name, job)
         self._expected |= chosen
+        self.superseded -= chosen.keys()
         return await self._apply(client, chosen) if chosen else []
 
     async def _may_replace(
@@ -167,11 +170,14 @@ class Voter:
     ) -> bool:
         """Whether a worker may now apply its definition to the job. If not, it votes."""
         own, stored = labels.definition(self._specs[job.name]), labels.definitions_of(job)
+        self.superseded.discard(job.name)
         if not self.rounds and own not in stored[1:]:
             return True
         # If the job has this worker's definition digest but other settings, a person has updated it. No vote is cast
         # against that update, so it lasts until a worker starts.
         if stored[:1] != [own] and any(not field.startswith(f"labels.{labels.PREFIX}") for field in differing):
+            if not never_runs(job):
+                self.superseded.add(job.name)
             return await self._vote_for(client, job, Vote.CHANGE, votes_before)
         if labels.vote_of(job) in ROUNDS_TO_WIN:
             await self._vote(client, job, Vote.KEEP)
