@@ -41,6 +41,12 @@ def running_schedules(view: View, namespace: str) -> set[str]:
     return {one.name for digest in running for one in task_versions.get_version(view, namespace, digest).schedules}
 
 
+def _without_module(task: str) -> tuple[str, str]:
+    """Returns a task's package and function: ("shop", "bill") for both "shop.tasks.bill" and "shop.bill"."""
+    module, _, function = task.rpartition(".")
+    return module.rpartition(".")[0] or module, function
+
+
 class Decision:
     """What the workers of the version `digest` are to change, in one view of the state.
 
@@ -108,7 +114,7 @@ class Decision:
         if not self._may_remove:
             return []
         candidates = {key for owner in (self._owner, self._unnamed) for key in owned_keys(self._view, owner)}
-        candidates.update(map(self._key, self._related - self._newest.keys()))
+        candidates.update(map(self._key, self._related.keys() - self._newest.keys()))
         found = (get_declaration(self._view, key) for key in candidates)
         unwanted = [one for one in found if one is not None and self._is_unwanted(one)]
         return sorted(unwanted, key=lambda one: one.name)
@@ -153,17 +159,24 @@ class Decision:
             return declared.owner == self._owner
         # Neither a common task nor a common package suffices alone: two applications may import the same library's
         # tasks, or live in the same package.
-        return declared.name in self._tasks or (declared.name in self._related and self._in_packages(declared.name))
+        name = declared.name
+        return name in self._tasks or (self._related.get(name, False) and self._in_packages(name))
 
     @cached_property
-    def _related(self) -> set[str]:
-        """The schedules of the known versions that have a task in common with this one, if either has a name."""
-        return {
-            schedule.name
-            for other in self._versions.values()
-            if (other.application or self.version.application) and not self._tasks.isdisjoint(other.tasks)
-            for schedule in other.schedules
-        }
+    def _related(self) -> dict[str, bool]:
+        """The schedules of the known versions that have a task in common with this one, and whether that shows them to
+        be this application's.
+
+        It does only if either version has a name. If the task has moved to another module, the names must be the same,
+        because two applications in one package often both have a function such as `clean_up`.
+        """
+        related, functions = dict[str, bool](), {*map(_without_module, self._tasks)}
+        for other in self._versions.values():
+            names, shares_task = {other.application, self.version.application}, not self._tasks.isdisjoint(other.tasks)
+            if shares_task or not functions.isdisjoint(map(_without_module, other.tasks)):
+                is_own = any(names) and (shares_task or len(names) == 1)
+                related |= {one.name: is_own or related.get(one.name, False) for one in other.schedules}
+        return related
 
     def _in_packages(self, name: str) -> bool:
         return any(name.startswith(f"{one}.") if one else "." not in name for one in self.version.packages)

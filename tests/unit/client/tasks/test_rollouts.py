@@ -323,6 +323,24 @@ async def test_a_level_that_rises_during_a_rollout_keeps_the_newer_schedule(flee
     assert (job.priority, job.labels) == (1, {})
 
 
+@pytest.mark.parametrize(
+    ("was", "now", "task", "stays"),
+    [
+        (DERIVED, DERIVED, "shop.tasks.a", False),
+        (DERIVED, "shop", "shop.tasks.a", True),
+        ("shop", "mall", "shop.tasks.a", True),
+        ("", "", "billing.tasks.a", True),
+    ],
+)
+async def test_the_schedule_of_a_moved_task_is_removed_or_reported(
+    fleet: Fleet, caplog: pytest.LogCaptureFixture, was: str, now: str, task: str, stays: bool
+) -> None:
+    fleet.stop(await fleet.start({task: 1, "shop.tasks.mail": None}, was))
+    await fleet.start({"shop.jobs.a": 1, "shop.jobs.mail": None}, now)
+    await fleet.wait()
+    assert (task in await fleet.stored(), f"{task} has no task here" in caplog.text) == (stays, stays)
+
+
 async def test_an_invalid_version_does_not_count(fleet: Fleet) -> None:
     with pytest.raises(InvalidField, match=r"^a\.cron"):
         await fleet.start({"a": 1}, cron="61 * * * *")
