@@ -122,3 +122,13 @@ def test_every_setting_of_a_job_is_explained(settings: type) -> None:
     assert {name for entry in entries for name in entry.split(", ")} == {
         field.name for field in dataclasses.fields(settings)
     }
+
+
+def test_each_release_in_the_changelog_has_up_to_five_highlights_and_then_added_changed_and_fixed() -> None:
+    _, *releases = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
+    assert releases
+    for release in releases:
+        opening, *sections = release.split("\n### ")
+        titles = [section.partition("\n")[0] for section in sections]
+        assert opening.count("\n- ") + opening.count("\n* ") <= 5, opening
+        assert titles == [title for title in ("Added", "Changed", "Fixed") if title in titles], opening

@@ -69,13 +69,3 @@ def test_a_documented_default_is_the_real_default(key: str, tmp_path: Path) -> N
         return node_config(read_settings_file(tmp_path / "node.toml"))
 
     assert config_with(f"{key} = {SETTINGS_WITHOUT_OPTION[key].default}") == config_with("")
-
-
-def test_each_release_in_the_changelog_has_up_to_five_highlights_and_then_added_changed_and_fixed() -> None:
-    _, *releases = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
-    assert releases
-    for release in releases:
-        opening, *sections = release.split("\n### ")
-        titles = [section.partition("\n")[0] for section in sections]
-        assert opening.count("\n- ") + opening.count("\n* ") <= 5, opening
-        assert titles == [title for title in ("Added", "Changed", "Fixed") if title in titles], opening
