@@ -1628,7 +1628,7 @@ func (x *GetJournalRequest) GetStart() uint32 {
 
 type GetJournalResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A replay continues its dead letter's journal, so both executions list the same entries.
+	// A replay that continues shares its dead letter's entries, so the dead letter lists their latest outcomes.
 	Entries       []*JournalEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	NextPageToken string          `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Summary       *JournalSummary `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
@@ -1786,7 +1786,7 @@ func (x *AmendJournalRequest) GetUnhandledSpawns() []uint32 {
 
 type AmendJournalResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the journal has the requested patch. False if the execution had passed this point before it had a journal.
+	// Whether the journal has the requested patch. False if the execution fired before the cluster kept journals.
 	Patched       bool   `protobuf:"varint,1,opt,name=patched,proto3" json:"patched,omitempty"`
 	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -84,6 +84,9 @@ def lease_message(leased: Leased, known_settings: dict[bytes, int] | None = None
             added = add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
             if upstream.error or upstream.error_class:
                 added.error, added.error_class = upstream.error, upstream.error_class
+    batch.has_journals = leased.journal_entries is not None
+    if leased.journal_entries:
+        batch.journal_entries.update(leased.journal_entries)
     for execution, row in leased.progress.items():
         batch.progress[execution].CopyFrom(
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)

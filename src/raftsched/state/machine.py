@@ -30,7 +30,7 @@ from raftsched.model.errors import (
 )
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import announce, deadlines, family_walks, pause_migration, sweep, workflow_operations
+from raftsched.state.commands import announce, deadlines, family_work, pause_migration, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
@@ -46,7 +46,6 @@ from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules import audit
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
-from raftsched.state.rules.children import progress
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
@@ -176,8 +175,7 @@ class Machine:
             self._apply_command(command, effects)
             token = context.token + 1
         if families.has_work(context.writer):
-            self._advance(family_walks.advance, "the table of families")
-            self._advance(progress.advance, "the table of families")
+            self._advance(family_work.advance, "the table of families")
         if not context.graph.is_empty:
             self._advance(lambda one: work_queue.advance(one, _DEPENDENCY_WORK_HANDLERS), "the dependency graph")
         if context.queues.outcomes:

@@ -15,6 +15,7 @@ from raftsched.store.executions.families import Counts
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
+from raftsched.v1.child_pb2 import JournalEntry
 from raftsched.v1.worker_pb2 import UpstreamState
 
 
@@ -211,6 +212,8 @@ class Leased:
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
     # Whether an execution of the command may have a job key or an overlap rule, and so may exclude other runs.
     is_exclusive: bool = True
+    # The length of each journal that has entries, by execution id. None if the cluster keeps no journals.
+    journal_entries: Mapping[int, int] | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -306,6 +309,16 @@ class WaitChecked:
     children: Counts
     value: bytes = b""
     encoding: int = 0
+    signal: str = field(default="", compare=False)
+    # None under a lease without a journal.
+    entry: JournalEntry | None = field(default=None, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class JournalAmended:
+    """The result of AmendJournal: whether the requested patch applies."""
+
+    patched: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -352,6 +365,7 @@ Result = (
     | LimitStored
     | Spawned
     | WaitChecked
+    | JournalAmended
     | Signalled
     | Done
 )

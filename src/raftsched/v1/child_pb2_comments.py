@@ -79,9 +79,9 @@ COMMENTS = {
     'raftsched.v1.GetJournalRequest.token': "A worker gives its lease's token, and then sees all that earlier runs have recorded, on any node.",
     'raftsched.v1.GetJournalRequest.page_size': '1–1,000; 100 when 0. A page also ends after about 1 MiB.',
     'raftsched.v1.GetJournalRequest.start': 'The position at which the first page begins.',
-    'raftsched.v1.GetJournalResponse.entries': "A replay continues its dead letter's journal, so both executions list the same entries.",
+    'raftsched.v1.GetJournalResponse.entries': "A replay that continues shares its dead letter's entries, so the dead letter lists their latest outcomes.",
     'raftsched.v1.AmendJournalRequest.patch': 'Asks for a PATCH entry of this name, of up to 150 characters.',
     'raftsched.v1.AmendJournalRequest.warning': 'Says what would have failed a strict handler. Truncated to 1,000 characters. For the rest of the run, new entries do not reset the attempts.',
     'raftsched.v1.AmendJournalRequest.unhandled_steps': 'The names of steps and the numbers of spawns whose failures the run has gone past without handling them; up to 1,000 of each. They lose JournalEntry.handled.',
-    'raftsched.v1.AmendJournalResponse.patched': 'Whether the journal has the requested patch. False if the execution had passed this point before it had a journal.',
+    'raftsched.v1.AmendJournalResponse.patched': 'Whether the journal has the requested patch. False if the execution fired before the cluster kept journals.',
 }

@@ -16,10 +16,10 @@ from google.protobuf.message import Message
 
 from raftsched.model.errors import JobStateForbids, LeaseOver, RaftschedError
 from raftsched.model.retry import WAITING_CLASS
-from raftsched.state.commands import family_walks
+from raftsched.state.commands import family_work
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import progress
 from raftsched.state.rules.row_budget import Budget
+from raftsched.store.executions.families import TO_WALK
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
 from tests.sim.actors.client import NoResponse, SimClient
 from tests.sim.actors.worker import SimWorker
@@ -41,15 +41,14 @@ Handler = Generator[Message, Any, str]
 @contextmanager
 def slow_trees() -> Iterator[None]:
     """Creates, wakes and cancels in the smallest steps, so that other commands come between them."""
-    advance = family_walks.advance
+    walk = family_work._QUEUES[TO_WALK]
 
-    def advance_rarely(context: ApplyContext) -> None:
-        if context.index % _WALK_EVERY_ENTRIES == 0:
-            advance(context)
+    def walk_rarely(context: ApplyContext, key: bytes, value: bytes, budget: Budget) -> bool:
+        return context.index % _WALK_EVERY_ENTRIES == 0 and walk(context, key, value, budget)
 
     with (
-        mock.patch.object(progress, "Budget", partial(Budget, rows=1)),
-        mock.patch.multiple(family_walks, ROWS=6, AT_ONCE=1, advance=advance_rarely),
+        mock.patch.dict(family_work._QUEUES, {TO_WALK: walk_rarely}),
+        mock.patch.multiple(family_work, ROWS=6, AT_ONCE=1, MAX_ROWS=1),
     ):
         yield
 

@@ -10,6 +10,7 @@ from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.rules.children.journal import check_amendment
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
 
 # Labels with these prefixes concern one job: they name its schedule's owner, or give it metrics of its own.
@@ -41,6 +42,7 @@ def spawn_command(request: child_pb2.SpawnChildrenRequest) -> command_pb2.Comman
         upload=request.upload,
         offset=request.offset,
         last=request.last,
+        concurrent=request.concurrent,
     )
     return command_pb2.Command(spawn_children=spawn)
 
@@ -83,6 +85,9 @@ def _make_child(job: job_pb2.Job, parent: ParentSettings) -> None:
 def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
     _check_lease(request.execution_id, request.token)
     validate.check_text(request.signal, limits.SIGNAL_NAME_MAX_LENGTH, "signal")
+    _check_at_most(len(request.other_signals), limits.SIGNALS_MAX - 1, "names", "other_signals")
+    for number, name in enumerate(request.other_signals):
+        validate.check_text(name, limits.SIGNAL_NAME_MAX_LENGTH, f"other_signals[{number}]")
     if request.signal and (request.after_spawn or request.through_spawn or request.fail_fast):
         raise InvalidField("excludes after_spawn, through_spawn and fail_fast, which concern children", field="signal")
     if request.after_spawn > request.through_spawn:
@@ -95,6 +100,8 @@ def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
         fail_fast=request.fail_fast,
         signal=request.signal,
         repeat=request.repeat,
+        other_signals=request.other_signals,
+        strict=request.strict if request.HasField("strict") else None,
     )
     if request.HasField("timeout"):
         wait.timeout_ms = validate.duration_ms(request.timeout, "timeout", low_ms=0, high_ms=limits.WAIT_TIMEOUT_MAX_MS)
@@ -107,6 +114,16 @@ def cancel_command(request: child_pb2.CancelChildrenRequest) -> command_pb2.Comm
         raise InvalidField("0 or unset; spawns are numbered from 1", field="spawn")
     cancel = command_pb2.CancelChildren(execution=request.execution_id, token=request.token, spawn=request.spawn)
     return command_pb2.Command(cancel_children=cancel)
+
+
+def amend_command(request: child_pb2.AmendJournalRequest) -> command_pb2.Command:
+    _check_lease(request.execution_id, request.token)
+    validate.check_text(request.patch, limits.PATCH_NAME_MAX_LENGTH, "patch")
+    check_amendment(request)
+    for number, name in enumerate(request.unhandled_steps):
+        validate.check_text(name, limits.DEDUP_KEY_MAX_LENGTH, f"unhandled_steps[{number}]")
+    request.warning = request.warning[: limits.JOURNAL_WARNING_MAX_LENGTH]
+    return command_pb2.Command(amend_journal=request)
 
 
 def signal_command(request: child_pb2.SignalJobRequest) -> command_pb2.Command:

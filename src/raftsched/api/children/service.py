@@ -1,4 +1,4 @@
-"""ChildService: lets a handler spawn child jobs, and wait for them or for a signal."""
+"""ChildService: lets a handler spawn child jobs, wait for them or for a signal, and read its journal."""
 
 import asyncio
 from collections.abc import Callable
@@ -16,10 +16,12 @@ from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, LeaseOver, ReadTimeout, SignalConflict
+from raftsched.state.machine import TOKEN_POSITION_BITS
 from raftsched.state.queries.children import find_signal, is_being_cancelled, list_children, trace_to_inherit
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
-from raftsched.state.results import Signalled, Spawned, WaitChecked
+from raftsched.state.queries.journal import list_entries
+from raftsched.state.results import JournalAmended, Signalled, Spawned, WaitChecked
 from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import child_pb2, child_pb2_grpc, execution_pb2, job_pb2
@@ -69,6 +71,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
     async def CheckWait(self, request: child_pb2.CheckWaitRequest, context: RpcContext) -> child_pb2.CheckWaitResponse:
         command = commands.wait_command(request)
         await require_level(levels.CHILDREN, self._gate, context)
+        if request.other_signals:
+            await require_level(levels.JOURNALS, self._gate, context, "other_signals")
         checked = await self._gate.submit(command, context)
         assert isinstance(checked, WaitChecked)
         return child_pb2.CheckWaitResponse(
@@ -76,8 +80,41 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             children=counts_message(checked.children),
             value=checked.value,
             encoding=execution_pb2.ResultEncoding.Name(checked.encoding),
+            entry=checked.entry,
             index=self._gate.response_index,
         )
+
+    async def GetJournal(
+        self, request: child_pb2.GetJournalRequest, context: RpcContext
+    ) -> child_pb2.GetJournalResponse:
+        check_id(request.execution_id, "execution_id")
+        paging = Paging(request, Listing.JOURNAL, id_columns.pack_ids([request.execution_id]))
+        start = request.start if paging.position is None else paging.position
+        if start >= 1 << 32:
+            raise InvalidField("The page token does not come from an earlier response.", field="page_token")
+        request.read.min_index = max(request.read.min_index, request.token >> TOKEN_POSITION_BITS)
+
+        def read(view: View) -> child_pb2.GetJournalResponse:
+            page = list_entries(
+                view, request.execution_id, start=start, limit=paging.limit, with_counts=not request.token
+            )
+            return child_pb2.GetJournalResponse(
+                entries=page.entries,
+                next_page_token=paging.token(page.next_start),
+                summary=page.summary,
+                index=view.state().applied_index,
+            )
+
+        return await self._gate.read(read, request.read, context)
+
+    async def AmendJournal(
+        self, request: child_pb2.AmendJournalRequest, context: RpcContext
+    ) -> child_pb2.AmendJournalResponse:
+        command = commands.amend_command(request)
+        await require_level(levels.JOURNALS, self._gate, context)
+        amended = await self._gate.submit(command, context)
+        assert isinstance(amended, JournalAmended)
+        return child_pb2.AmendJournalResponse(patched=amended.patched, index=self._gate.response_index)
 
     async def CancelChildren(
         self, request: child_pb2.CancelChildrenRequest, context: RpcContext

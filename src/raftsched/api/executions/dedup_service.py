@@ -18,6 +18,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
+from raftsched.state.rules.children.steps import check_error
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 
 
@@ -118,8 +119,15 @@ def _claim_command(
         )
     if is_kept := request.keep_while_unfinished:
         levels.require(levels.DEDUP_WHILE_UNFINISHED, level, field="keep_while_unfinished")
+    step = request.step if request.HasField("step") else None
     return make(
-        namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms, keep_while_unfinished=is_kept
+        namespace=namespace,
+        key=key,
+        execution=execution,
+        token=token,
+        keep_ms=keep_ms,
+        keep_while_unfinished=is_kept,
+        step=step,
     )
 
 
@@ -136,7 +144,10 @@ def _complete_command(
             field="result",
             limit=str(limits.RESULT_MAX_BYTES),
         )
-    return make(namespace=namespace, key=key, token=token, result=result)
+    if step := request.step if request.HasField("step") else None:
+        validate.check_id(step.execution_id, "step.execution_id")
+        check_error(step.error)
+    return make(namespace=namespace, key=key, token=token, result=result, step=step)
 
 
 @lru_cache(maxsize=256)

@@ -237,7 +237,13 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         ids = _dead_letter_ids(request)
         if request.keep_progress:
             await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "keep_progress")
-        replay = command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(ids), keep_progress=request.keep_progress)
+        if request.afresh:
+            if request.keep_progress:
+                raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
+            await require_level(levels.JOURNALS, self._gate, context, "afresh")
+        replay = command_pb2.ReplayDeadLetters(
+            executions=id_columns.pack_ids(ids), keep_progress=request.keep_progress, afresh=request.afresh
+        )
         command = command_pb2.Command(replay_dead_letters=replay)
         replayed = await self._gate.submit(command, context, ops=len(ids))
         assert isinstance(replayed, Replayed)

@@ -211,7 +211,9 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         change_time=_time_field(record.change_ms),
         parent=_parent(record.parent),
         children=counts_message(record.children) if record.children else None,
-        waiting=execution_pb2.Waiting(signal=wait.signal, returned=wait.returned) if wait else None,
+        waiting=wait
+        and execution_pb2.Waiting(signal=wait.signal, other_signals=wait.other_signals, returned=wait.returned),
+        journal=record.journal,
     )
 
 

@@ -52,6 +52,7 @@ class Listing(IntEnum):
     ALERTS = 130
     GRANTS = 160
     CHILDREN = 170
+    JOURNAL = 171
 
 
 class PagedRequest(Protocol):

@@ -7,12 +7,11 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class StoredJournal(_message.Message):
-    __slots__ = ("id", "execution", "length", "is_replayed", "is_afresh", "payload_digest", "strict", "warning", "warning_token", "lease_key")
+    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key")
     ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
     IS_REPLAYED_FIELD_NUMBER: _ClassVar[int]
-    IS_AFRESH_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_DIGEST_FIELD_NUMBER: _ClassVar[int]
     STRICT_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
@@ -22,22 +21,23 @@ class StoredJournal(_message.Message):
     execution: int
     length: int
     is_replayed: bool
-    is_afresh: bool
     payload_digest: bytes
     strict: bool
     warning: str
     warning_token: int
     lease_key: bytes
-    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., is_afresh: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ...) -> None: ...
 
 class StoredJournalEntry(_message.Message):
-    __slots__ = ("entry", "token", "handled_showings", "waits")
+    __slots__ = ("entry", "token", "handled_showings", "handled_failures", "waits")
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     HANDLED_SHOWINGS_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_FAILURES_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
     entry: _child_pb2.JournalEntry
     token: int
     handled_showings: int
+    handled_failures: int
     waits: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., handled_failures: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ...) -> None: ...

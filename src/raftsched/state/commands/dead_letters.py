@@ -48,6 +48,9 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             replays[execution_key] = old.replayed_as
             continue
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
+        replaying.on_replayed(
+            context, keys.unpack_id(execution_key), found[execution_key], replays[execution_key], afresh=command.afresh
+        )
         if command.keep_progress and context.level >= levels.REPLAYS_KEEP_PROGRESS:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
@@ -118,6 +121,18 @@ def _check(
         raise IllegalTransition(
             "this dead letter belongs to a tree of jobs that was cancelled", field=field, execution=execution
         )
+    check_not_handled(context, execution_row, in_bulk=False, field=field)
+
+
+def check_not_handled(context: ApplyContext, execution_row: bytes, *, in_bulk: bool, field: str = "") -> None:
+    """Raises IllegalTransition if the replay of this dead letter would undo its parent's decision."""
+    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+    if trees.parent_refuses_replay(context.writer, context.executions, job, in_bulk=in_bulk):
+        raise IllegalTransition(
+            "its parent has handled this failure and gone on, so a replay could do the work twice; discard it",
+            field=field,
+            job=str(job),
+        )
 
 
 def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:
@@ -170,7 +185,6 @@ def _start_replay(
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     places.on_replayed(context, packed_job)
-    replaying.on_replayed(context, old, keys.unpack_id(execution_key), keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 

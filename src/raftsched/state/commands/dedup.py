@@ -5,6 +5,8 @@ execution, so an attempt that has lost its lease cannot claim anything. If the l
 the next attempt that asks gets the key. A key expires after the `keep_ms` that its claim asked for, but an uncompleted
 claim does not expire while its lease is valid. With `keep_while_unfinished`, a completed key does not expire while its
 execution may still run, also as a replay.
+
+From level 5 on, the keys of steps go to the execution's journal instead (rules/children/steps.py).
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,11 +14,12 @@ from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
+from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
+from raftsched.state.rules.children import steps
 from raftsched.state.rules.dependencies.result_readers import has_open_replay
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import dedup_rows
@@ -57,6 +60,8 @@ class _Changes:
         if self._tokens.get(execution) != token:
             raise LeaseOver(execution_id=str(execution))
         found = self.changed.get(row_key) or self.stored.get(row_key)
+        if steps.SEPARATOR in command.key and (claimed := steps.claim(context, command, found)):
+            return claimed
         if (
             found
             and _is_in_force(context, found)
@@ -74,6 +79,8 @@ class _Changes:
         result = command.result
         if len(result) > limits.RESULT_MAX_BYTES:
             raise InvalidField(f"is larger than {limits.RESULT_MAX_BYTES} bytes", field="result")
+        if steps.SEPARATOR in command.key and steps.complete(self._context, command):
+            return _DONE
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)
@@ -115,7 +122,7 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
     for claim, row_key in zip(claims, changes.row_keys[len(completions) :], strict=True):
         try:
             results.append(changes.claim(claim, row_key))
-        except (InvalidField, LeaseOver) as error:
+        except (InvalidField, LeaseOver, JobStateForbids) as error:
             results.append(Rejected(error))
     dedup_rows.write_many(context.writer, changes.stored, changes.changed)
     return KeysChanged(results)

@@ -12,6 +12,7 @@ from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
+from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
 
@@ -40,6 +41,7 @@ def results_of(
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
     traits = context.catalog.columns(taken["profile"]).counts
     is_exclusive = any(one.has_key or one.skips_overlap or not one.fires_in_batches for one in traits)
+    lengths = _journal_lengths(context, ids)
     return [
         Leased(
             session=session,
@@ -56,9 +58,17 @@ def results_of(
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
             is_exclusive=is_exclusive,
+            journal_entries=lengths and {one: lengths[one] for one in ids[part] if one in lengths},
         )
         for session, token, part in blocks
     ]
+
+
+def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int] | None:
+    if not journals.covers(context.writer, context.token):
+        return None
+    found = journals.among(context.writer, ids) if context.writer.has_rows(context.tables.families) else ()
+    return {one.execution: one.length for one in found if one.length}
 
 
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:

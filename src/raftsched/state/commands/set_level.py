@@ -13,6 +13,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
 from raftsched.state.earlier.scheduler.migration import migrating
 from raftsched.state.results import Done
+from raftsched.state.rules.children import journal
 from raftsched.state.rules.executions import indexing, namespace_lanes
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.retention import reindexing
@@ -81,4 +82,5 @@ _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_2: (_begin_level_2,),
     levels.LEVEL_3: (retirements.begin_level, pause_migration.begin_level),
     levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
+    levels.LEVEL_5: (journal.begin_level,),
 }

@@ -56,7 +56,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
-from raftsched.state.rules.children import cancelling, progress, signals, spawning, waiting
+from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, wait_entries
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.metrics import event_counters
@@ -133,7 +133,7 @@ APPLY: dict[str, Apply] = {
     "set_access_mode": grants.apply_set_access_mode,
     "intern_profiles": apply_intern_profiles,
     "spawn_children": spawning.apply_spawn_children,
-    "check_wait": waiting.apply_check_wait,
+    "check_wait": wait_entries.apply_check_wait,
     "cancel_children": cancelling.apply_cancel_children,
     "cancel_jobs_by_key": apply_cancel_jobs_by_key,
     "signal_job": signals.apply_signal_job,
@@ -141,10 +141,11 @@ APPLY: dict[str, Apply] = {
     "lease_many": apply_lease_many,
     "create_many": apply_create_many,
     "declare_tasks": apply_declare_tasks,
+    "amend_journal": journal.apply_amend_journal,
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
-    progress.on_executions_ended,
+    counting.on_executions_ended,
     pause_on_failures,
     work_queue.on_executions_ended,
     places.on_executions_ended,

@@ -14,6 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
 from raftsched.state.rules import expiry
+from raftsched.state.rules.children import replaying
 from raftsched.state.rules.creation import checks as job_checks
 from raftsched.state.rules.creation import columns as job_columns
 from raftsched.state.rules.creation import new_jobs
@@ -69,6 +70,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     for execution_key in _executions_using_job_payload(context, packed_job, job_row) if command.changes_payload else ():
         overlap.set_own_payload(context, execution_key, _payload(context, packed_job, job_row), is_old=True)
     if command.changes_payload:
+        replaying.before_payload_change(context, job_row)
         job_row = _change_payload(context, packed_job, job_row, new.payload)
     job_row = _change_profile(context, packed_job, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_name_and_labels(context, command, packed_job, job_row, profile)

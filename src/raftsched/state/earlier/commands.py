@@ -24,6 +24,7 @@ from raftsched.state.earlier.create_each import apply_create_each
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.fire import apply_fire_at_level_3
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
+from raftsched.state.earlier.waiting import apply_check_wait
 
 
 class Commands(NamedTuple):
@@ -41,6 +42,7 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
         "lease_many": None,
         "create_many": None,
         "declare_tasks": None,
+        "amend_journal": None,
     },
     levels.LEVEL_3: {
         "fire": apply_fire_at_level_3,
@@ -100,6 +102,8 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
 def commands_at(level: int) -> Commands:
     # Every level has CreateEach, because the command of an old node may be applied after the level has risen.
     functions: dict[str, Apply | None] = {**APPLY, "create_each": apply_create_each}
+    # Likewise, a lease from level 4 may still be running.
+    functions["check_wait"] = apply_check_wait
     for last, differences in UP_TO_LEVEL.items():
         if level <= last:
             functions |= differences
@@ -114,6 +118,10 @@ def _decode(level: int, data: bytes) -> Command:
     command = Command.FromString(data)
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
         command.tick.grace_ms = 0
+    if level < levels.JOURNALS and command.check_wait.other_signals:
+        del command.check_wait.other_signals[:]
+    if level < levels.JOURNALS and command.replay_dead_letters.afresh:
+        command.replay_dead_letters.afresh = False
     for started in command.started.blocks if level < levels.START_TIME_PER_LEASE else ():
         started.started_ms = 0
     for completed in command.ack.blocks if level < levels.RESULT_ENCODINGS else ():

@@ -8,6 +8,7 @@ from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of, parent_of, waiting_of
 from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -43,6 +44,7 @@ class ExecutionRecord:
     parent: families.Family | None = None
     children: families.Counts | None = None
     waiting: families.Wait | None = None
+    journal: execution_pb2.JournalSummary | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +150,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         step=step_name(view, row.job),
         parent=parent_of(view, row.job),
         children=counts_of(view, execution),
+        journal=summary_of(view, execution),
         waiting=waiting_of(view, execution, row),
     )
 

@@ -50,7 +50,7 @@ def describe_job_ahead(ahead: int) -> str:
 def describe_wait(view: View, execution: int, wait: Wait) -> str:
     """Returns words such as "waits for 12 of 600 children; 2 failed"."""
     if wait.signal:
-        return f'waits for the signal "{wait.signal}"'
+        return "waits for the signal " + " or ".join(f'"{name}"' for name in wait.signals)
     counts = Counts.of(awaited_spawns(view, execution, wait))
     verb = "has returned, and waits" if wait.returned else "waits"
     failed = f"; {counts.failed:,} failed" if counts.failed else ""

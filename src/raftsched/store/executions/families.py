@@ -7,13 +7,14 @@ A family's id is that of its first execution, and stays the same over replays. T
     OWN, family u64, SPAWN_KEY, hash of the key -> spawn u32
     OWN, family u64, UPLOAD, hash of the key -> Upload
     OWN, family u64, RANGE, spawn u32, position of the last child u32 -> ChildRange
-    OWN, family u64, TIMED_OUT, Wait.identity -> empty
+    OWN, family u64, TIMED_OUT, Wait.identity -> empty; written only under leases from level 4
     OWN, family u64, LATE_FAILURE, child job u64 -> Spawn.showings u64 when the child last became a dead letter
     BY_EXECUTION, execution u64 -> family u64
     BY_JOB, parent job u64, family u64 -> empty
     BY_CHILD, last job of the range u64 -> ChildRange
     WAIT, parent job u64, family u64 -> Wait
     SIGNAL, job u64, family u64 (0: a one-off job's own), hash of the name -> encoding u8, value
+    the key of a signal, ARRIVAL -> a number u64 that grows with each signal, from level 5 on
     PAGE, Upload.id u64, offset u32 -> time of arrival u64, internal.v1.Command with `create_jobs` and `trace`
 
 Three more kinds are queues of deferred work:
@@ -22,9 +23,10 @@ Three more kinds are queues of deferred work:
     TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
     TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
 
-family_walks.py describes WALK, and its queue TO_WALK.
+family_walks.py describes WALK, and its queue TO_WALK. journals.py describes the rows of journals.
 """
 
+import json
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,9 +41,10 @@ from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
-WALK = b"K"
+WALK, ARRIVAL = b"K", b"a"
+JOURNAL_OF, JOURNAL, BY_LEASE = b"H", b"N", b"L"
 # The queues sort last, so one seek shows whether there is any work.
-TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"w", b"x", b"y", b"z"
+TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.
 NEVER_MS = 253_370_764_800_000
 
@@ -151,6 +154,16 @@ class Wait(NamedTuple):
     returned: bool = False
     signal: str = ""
     result: bytes = b""
+    other_signals: tuple[str, ...] = ()
+
+    @property
+    def signals(self) -> tuple[str, ...]:
+        return (self.signal, *self.other_signals) if self.signal else ()
+
+    @property
+    def is_for_nothing(self) -> bool:
+        """Whether the handler waits for children before its first spawn."""
+        return not (self.signal or self.through_spawn or self.returned)
 
     @property
     def identity(self) -> bytes:
@@ -164,11 +177,16 @@ class Wait(NamedTuple):
     def unpack(cls, value: bytes) -> "Wait":
         *head, size = _WAIT.unpack_from(value)
         end = _WAIT.size + size
-        return cls._make((*head, value[_WAIT.size : end].decode(), value[end:]))
+        wait = cls._make((*head, value[_WAIT.size : end].decode(), value[end:], ()))
+        if wait.signal and wait.result:
+            return wait._replace(result=b"", other_signals=tuple(json.loads(wait.result)))
+        return wait
 
     def pack(self) -> bytes:
+        """The row ends with `result` or with `other_signals`, since no wait has both."""
         signal = self.signal.encode()
-        return _WAIT.pack(*self[:-2], len(signal)) + signal + self.result
+        tail = json.dumps(self.other_signals).encode() if self.other_signals else self.result
+        return _WAIT.pack(*self[:-3], len(signal)) + signal + tail
 
 
 def own_key(family: int, kind: bytes = b"", *numbers: int) -> bytes:
@@ -269,13 +287,19 @@ def note_dead_letters(writer: Writer, children: ChildRange, jobs: Sequence[int])
         writer.put_many(writer.tables.families, late, [keys.pack_id(showings)] * len(late))
 
 
+def showings_before(reader: Reads, children: ChildRange, job: int) -> int:
+    """Returns `Spawn.showings` from when this child of the range last became a dead letter."""
+    return int.from_bytes(
+        reader.get(reader.tables.families, key_of(own_key(children.family, LATE_FAILURE), job)) or b""
+    )
+
+
 def count_replay(writer: Writer, children: ChildRange, job: int) -> None:
     """Counts a child of this range, which is a dead letter, as unfinished again."""
     old = get_spawn(writer, children.family, children.spawn)
     if not old.failed:
         raise ImpossibleState(f"a child of family {old.family} was replayed twice")
-    late = writer.get(writer.tables.families, key_of(own_key(children.family, LATE_FAILURE), job))
-    was_shown = old.showings > (keys.unpack_id(late) if late else 0)
+    was_shown = old.showings > showings_before(writer, children, job)
     put_spawn(writer, old._replace(failed=old.failed - 1, shown=old.shown - was_shown))
 
 
@@ -285,7 +309,7 @@ def recheck_later(writer: Writer, family: int) -> None:
 
 
 def has_work(reader: Reads) -> bool:
-    return reader.cursor(reader.tables.families).set_range(TO_WALK)
+    return reader.cursor(reader.tables.families).set_range(TO_FORGET)
 
 
 def range_keys(children: ChildRange) -> tuple[bytes, bytes]:
@@ -349,5 +373,17 @@ def wait_under(reader: Reads, execution: int, token: int) -> Wait | None:
 
 def signal_of(reader: Reads, job: int, family: int, name: str) -> bytes | None:
     """Returns the stored signal of this name that was sent to the family, or else to its job."""
-    table, tail = reader.tables.families, hashed(name)
+    return _signal_row(reader, job, family, hashed(name))
+
+
+def first_signal(reader: Reads, family: Family, names: Sequence[str]) -> tuple[str, bytes] | None:
+    """Returns the name and the stored value of the signal that came first. Those from level 4 rank by `names`."""
+    came = [(name, value) for name in names if (value := signal_of(reader, family.job, family.id, name))]
+    return min(
+        came, key=lambda one: _signal_row(reader, family.job, family.id, hashed(one[0]) + ARRIVAL) or b"", default=None
+    )
+
+
+def _signal_row(reader: Reads, job: int, family: int, tail: bytes) -> bytes | None:
+    table = reader.tables.families
     return reader.get(table, key_of(SIGNAL, job, family) + tail) or reader.get(table, key_of(SIGNAL, job, 0) + tail)

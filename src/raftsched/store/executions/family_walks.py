@@ -3,7 +3,7 @@
     WALK, Action u8, subject u64, spawn u32 -> the Position of its next slice
     TO_WALK, the first log index that may run that slice u64, the key above -> empty
 
-Invariant: between slices, each walk has one row of each kind. state/commands/family_walks.py runs them.
+Invariant: between slices, each walk has one row of each kind. state/commands/family_work.py runs them.
 """
 
 import struct
@@ -55,11 +55,8 @@ def position_of(reader: Reader, walk: Walk) -> Position | None:
     return keys.unpack_pair(value) if value else None
 
 
-def take(writer: Writer, index: int) -> tuple[Walk, Position] | None:
-    """Removes and returns the walk that has waited longest, if the log entry `index` may run it."""
-    queued = next((key for key, _ in scan(writer, TO_WALK)), None)
-    if queued is None or queued > key_of(TO_WALK, index + 1):
-        return None
+def take(writer: Writer, queued: bytes) -> tuple[Walk, Position]:
+    """Removes and returns the walk that has this key in TO_WALK."""
     key = queued[-_KEY.size :]
     (position,) = writer.get_all(writer.tables.families, [key])
     writer.delete_many(writer.tables.families, [key, queued])

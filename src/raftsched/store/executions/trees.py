@@ -1,15 +1,17 @@
-"""Reads whether a family is open, and whether a cancel covers it; see state/rules/children/cancelling.py.
+"""Reads whether a family is open or cancelled, and which of its children may be replayed; see state/rules/children/.
 
 Rules and queries share this. A rule passes its context's `executions`, which also sees the rows that it has staged.
 """
 
+from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.store import keys
 from raftsched.store.environment import Reads
-from raftsched.store.executions import families, family_walks
+from raftsched.store.executions import families, family_walks, journals
 from raftsched.store.executions.families import ChildRange, Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN
 
 
 def is_open(executions: ExecutionReader, family: Family) -> bool:
@@ -40,3 +42,30 @@ def refuses_replay(reader: Reads, executions: ExecutionReader, job: int, executi
     if family := families.of_execution(reader, execution):
         return is_cancelled(reader, executions, family)
     return are_cancelled(reader, executions, families.range_of(reader, job))
+
+
+def journal_that_handled(reader: Reads, job: int) -> StoredJournal | None:
+    """Returns the parent's journal if this job, a dead letter, is a child whose failure the parent has gone past."""
+    if (siblings := families.range_of(reader, job)) is None:
+        return None
+    if (journal := journals.of_execution(reader, families.get(reader, siblings.family).execution)) is None:
+        return None
+    key = families.get_spawn(reader, siblings.family, siblings.spawn).key
+    spawned = journals.find(reader, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, key))
+    return journal if spawned and spawned.handled_showings > families.showings_before(reader, siblings, job) else None
+
+
+def parent_refuses_replay(reader: Reads, executions: ExecutionReader, job: int, *, in_bulk: bool) -> bool:
+    """Whether this dead letter must stay, because its parent may have done its work in another way.
+
+    For a child whose failure is handled:
+
+        the parent is    open                  ended
+        strict           refused               refused in bulk
+        not strict       refused in bulk       allowed
+    """
+    if (journal := journal_that_handled(reader, job)) is None:
+        return False
+    parent_row = executions.get(keys.pack_id(journal.execution))
+    is_parent_open = parent_row is not None and not is_finished(parent_row)
+    return (journal.strict or is_parent_open) if in_bulk else (journal.strict and is_parent_open)

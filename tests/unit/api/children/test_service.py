@@ -9,7 +9,7 @@ import pytest
 
 from raftsched.client import AccessMode, Client, JobNotFound, Role
 from raftsched.model import levels, limits
-from raftsched.state.commands import family_walks
+from raftsched.state.commands import family_work
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, child_pb2, child_pb2_grpc, execution_pb2, job_pb2
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.children.support import PART, Parent, start
@@ -148,8 +148,8 @@ async def test_a_repeated_signal_is_compared_by_value(sdk: Client, parent: Paren
 async def test_a_cancelled_spawn_is_listed_once_all_its_children_have_ended(
     parent: Parent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(family_walks, "ROWS", 5)
-    monkeypatch.setattr(family_walks, "AT_ONCE", 1)
+    monkeypatch.setattr(family_work, "ROWS", 5)
+    monkeypatch.setattr(family_work, "AT_ONCE", 1)
     await parent.spawn(*[PART] * 4)
     await parent.call("CancelChildren", spawn=1)
     with monkeypatch.context() as patch:

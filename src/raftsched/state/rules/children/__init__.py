@@ -1,9 +1,9 @@
 """Executions that spawn child jobs, and wait for them or for a signal. From level 4 on.
 
-A *family* is the record of one parent execution: its spawns with their counts, its current wait, and the waits that
-have timed out. A *spawn* is one list of children, which the handler names with a *key*, and the worker *uploads* in
-pages. If the parent becomes a dead letter and is replayed, the new execution takes the family over.
-store/executions/families.py has the rows.
+A *family* is the record of one parent execution: its spawns with their counts, and its current wait. A *spawn* is one
+list of children, which the handler names with a *key*, and the worker *uploads* in pages. The family says how far the
+children are, and the execution's *journal* (journal.py) what the handler has done and seen. If the parent becomes a
+dead letter and is replayed, the new execution takes both over. store/executions/families.py has the rows.
 
     spawn:   uploading --last page--> sealed --a page at a time--> created
                  '--a newer upload of its key, or the parent's end--> discarded
@@ -33,5 +33,5 @@ Invariants:
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
   longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.
 
-Cancels, replays and removals reach the children in bounded slices; see commands/family_walks.py.
+Cancels, replays and removals reach the children in bounded slices; see commands/family_work.py.
 """

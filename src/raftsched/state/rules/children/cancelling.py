@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField, JobStateForbids
+from raftsched.model.errors import JobStateForbids
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules.children import parents
+from raftsched.state.rules.children import journal, parents
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_ready, revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import kept_children
@@ -27,7 +27,7 @@ from raftsched.store.executions import families, family_walks, trees
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.jobs import job_table
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import child_pb2, worker_pb2
 
 # Cancelling one child by itself takes as long as writing this many rows.
 _SINGLE_COST = 8
@@ -50,15 +50,23 @@ def cancel_parent(context: ApplyContext, family: Family) -> None:
 
 def apply_cancel_children(context: ApplyContext, command: command_pb2.CancelChildren) -> Done:
     """Cancels the children of one spawn. Raises LeaseOver or InvalidField."""
-    parents.leased_row(context, command.execution, command.token)
-    family, number = families.of_execution(context.writer, command.execution), command.spawn
-    if family is None or not 1 <= number <= family.spawns:
-        raise InvalidField("is not the number of one of this execution's spawns", field="spawn")
-    spawn = families.get_spawn(context.writer, family.id, number)
+    execution_row, number = parents.leased_row(context, command.execution, command.token), command.spawn
+    spawn = parents.spawn_of(context, command.execution, number, field="spawn")
+    entry = child_pb2.JournalEntry(type=child_pb2.JOURNAL_ENTRY_TYPE_CANCEL, name=spawn.key, spawn=number)
+    journal.record(context, command.execution, command.token, execution_row, entry)
     if not spawn.cancelled:
         families.put_spawn(context.writer, spawn._replace(cancelled=True))
-        family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, family.id, number), (number, 0))
+        family_walks.begin(context.writer, context.index, Walk(Action.CANCEL, spawn.family, number), (number, 0))
     return Done()
+
+
+def is_being_cancelled(context: ApplyContext, execution: int, execution_row: bytes) -> bool:
+    """Whether a cancel covers a leased execution, even if its worker does not know yet."""
+    return bool(
+        execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
+        or execution_row[rows.EXECUTION_JOB] in context.cancelling
+        or trees.is_cancelled(context.writer, context.executions, parents.family_for(context, execution, execution_row))
+    )
 
 
 def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
@@ -90,8 +98,9 @@ def cancel_children(context: ApplyContext, jobs: range) -> None:
     """Cancels those of these children that are unfinished, and the families of all of them."""
     writer, ready = context.writer, []
     for job in list(ids_with_rows(writer.cursor(context.tables.families), families.BY_JOB, jobs)):
-        # A child runs once, so it has one family.
-        cancel_family(context, next(families.of_job(writer, job)))
+        # A child has one family, and another for each replay that has started afresh.
+        for family in list(families.of_job(writer, job)):
+            cancel_family(context, family)
     found = job_table.get_many(writer, map(keys.pack_id, jobs))
     for packed_job, job_row in found:
         if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):

@@ -1,23 +1,90 @@
-"""Carries the replay of a dead letter over to its parent's counts, and to its own family."""
+"""Carries the replay of a dead letter over to its parent's counts, and to its own journal and family.
 
+A replay either *continues* or starts *afresh*. One that continues takes the journal and the family over, and reopens
+the failures that the handler has not gone past. One that starts afresh gets only the signals.
+"""
+
+from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.children import cancelling, parents
+from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
+from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks
+from raftsched.store.executions import families, family_walks, journals, trees
+from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
+from raftsched.store.executions.replays import is_finished
+from raftsched.v1.child_pb2 import (
+    JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_PENDING,
+    JOURNAL_OUTCOME_RESULT_LOST,
+    JOURNAL_OUTCOME_TIMED_OUT,
+)
+from raftsched.v1.execution_pb2 import RESULT_ENCODING_JSON
 
 
-def on_replayed(context: ApplyContext, dead_letter: rows.ExecutionRow, execution: int, replay: int) -> None:
-    """Updates the families after a dead letter was replayed.
-
-    If it is a child, its parent counts it as unfinished again. If it is a parent, the new execution takes over its
-    family, and the children that are dead letters are replayed too.
-    """
+def on_replayed(context: ApplyContext, execution: int, execution_row: bytes, replay: int, *, afresh: bool) -> None:
+    """Updates the journals and families after a dead letter was replayed. A changed payload implies `afresh`."""
     writer = context.writer
-    if siblings := families.range_of(writer, dead_letter.job):
-        families.count_replay(writer, siblings, dead_letter.job)
+    _count_as_unfinished(context, rows.number_at(execution_row, rows.EXECUTION_JOB))
+    if journals.of_execution(writer, execution) or journals.predates_journals(writer, execution):
+        journal = journal_for(context, execution, execution_row)
+        (replay_row,) = context.executions.get_all([keys.pack_id(replay)])
+        afresh = afresh or journal.payload_digest != journals.payload_digest(writer, replay, replay_row)
+        if not afresh:
+            _continue_journal(context, journal, replay)
     if family := families.of_execution(writer, execution):
-        families.put(writer, family._replace(execution=replay, replaying=True))
-        writer.put(writer.tables.families, families.key_of(families.BY_EXECUTION, replay), keys.pack_id(family.id))
-        timed_out = families.scan(writer, families.own_key(family.id, families.TIMED_OUT))
-        writer.delete_many(writer.tables.families, [key for key, _ in timed_out])
-        family_walks.begin(writer, context.index, Walk(Action.REPLAY, family.id))
+        (_leave_family if afresh else _continue_family)(context, family, replay)
+
+
+def before_payload_change(context: ApplyContext, job_row: bytes) -> None:
+    """Stores the payload's hash for the job's newest execution, if that is too old to have a journal with the hash."""
+    execution = keys.unpack_id(execution_key := job_row[rows.JOB_LAST_EXECUTION])
+    if execution and journals.predates_journals(context.writer, execution):
+        execution_row = context.executions.get(execution_key)
+        if execution_row and not is_finished(execution_row):
+            journals.put(context.writer, journal_for(context, execution, execution_row))
+
+
+def _count_as_unfinished(context: ApplyContext, job: int) -> None:
+    writer = context.writer
+    if siblings := families.range_of(writer, job):
+        if journal := trees.journal_that_handled(writer, job):
+            unhandle_spawn(context, journal, families.get_spawn(writer, siblings.family, siblings.spawn))
+        families.count_replay(writer, siblings, job)
+
+
+def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int) -> None:
+    writer = context.writer
+    journal.is_replayed = True
+    journals.put(writer, journal)
+    journal.execution, journal.is_replayed, journal.lease_key = replay, False, b""
+    journals.put(writer, journal)
+    for stored in journals.unhandled(writer, journal.id):
+        entry = stored.entry
+        if entry.outcome == JOURNAL_OUTCOME_TIMED_OUT:
+            entry.outcome = JOURNAL_OUTCOME_PENDING
+            entry.ClearField("deadline")
+            entry.ClearField("end_time")
+        elif entry.outcome == JOURNAL_OUTCOME_RESULT_LOST:
+            entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, b"null", RESULT_ENCODING_JSON
+        journals.replace(writer, journal.id, stored)
+
+
+def _continue_family(context: ApplyContext, family: Family, replay: int) -> None:
+    writer = context.writer
+    families.put(writer, family._replace(execution=replay, replaying=True))
+    writer.put(writer.tables.families, families.key_of(families.BY_EXECUTION, replay), keys.pack_id(family.id))
+    timed_out = families.scan(writer, families.own_key(family.id, families.TIMED_OUT))
+    writer.delete_many(writer.tables.families, [key for key, _ in timed_out])
+    family_walks.begin(writer, context.index, Walk(Action.REPLAY, family.id))
+
+
+def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:
+    cancelling.cancel_family(context, family)
+    kept_children.release(context, family)
+    # The signals of a recurring job's execution belong to its family, and their senders will not send them again.
+    old, new = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, replay))
+    for key, value in list(families.scan(context.writer, old)):
+        parents.keep(context, Family(replay, family.job, replay, family.depth))
+        context.writer.put(context.tables.families, new + key.removeprefix(old), value)

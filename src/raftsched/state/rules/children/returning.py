@@ -10,12 +10,12 @@ import numpy as np
 from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.model.transitions import Event, ExecutionState, next_state
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import parents
+from raftsched.state.rules.children import journal, parents
 from raftsched.state.rules.executions import batch_failures, completions, failures
 from raftsched.state.rules.executions.transitions import SNOOZE, status
 from raftsched.store import keys, rows
 from raftsched.store.arrays import Mask
-from raftsched.store.executions import families
+from raftsched.store.executions import families, journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 
@@ -29,6 +29,9 @@ def succeed_or_suspend(context: ApplyContext, returned: ExecutionBatch, results:
 
     `returned` is in order of id, and has left its lease blocks. `results` is parallel to it, or empty.
     """
+    if context.writer.has_rows(context.tables.families):
+        for one in journals.among(context.writer, returned.ids.tolist()):
+            journal.go_past_failures(context, one, returned["token"].item(returned.ids.searchsorted(one.execution)))
     if early := [family for family in parents.among(context, returned) if _may_be_too_early(context, family)]:
         positions = returned.ids.searchsorted([family.execution for family in early])
         for family, at in zip(early, positions.tolist(), strict=True):

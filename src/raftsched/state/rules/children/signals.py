@@ -5,7 +5,7 @@ own, in its family. Either way, a replay sees them too.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, JobStateForbids, SignalConflict
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -16,7 +16,6 @@ from raftsched.store.executions import families, trees
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
-from raftsched.store.writer import has_at_least
 
 _ENCODING_MAX = 0xFF
 
@@ -49,12 +48,15 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if not _can_run(context, job_row, execution):
         raise JobStateForbids(f"The {'execution' if execution else 'job'} has ended, so it takes no more signals.")
     prefix = families.key_of(families.SIGNAL, job, owner)
-    if has_at_least(writer, table, prefix, limit := limits.SIGNALS_MAX):
+    signal_key = prefix + families.hashed(command.signal)
+    if sum(len(key) == len(signal_key) for key, _ in families.scan(writer, prefix)) >= (limit := limits.SIGNALS_MAX):
         raise InvalidField(f"a job takes at most {limit} signals", field="signal", limit=str(limit))
 
     if family:
         parents.keep(context, family)
-    writer.put(table, prefix + families.hashed(command.signal), value)
+    writer.put(table, signal_key, value)
+    if context.level >= levels.JOURNALS:
+        writer.put(table, signal_key + families.ARRIVAL, keys.pack_id(context.token))
     waits = families.wait_key(family) if family else families.key_of(families.WAIT, job)
     for key in [key for key, _ in families.scan(writer, waits)]:
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))

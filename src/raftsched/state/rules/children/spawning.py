@@ -7,7 +7,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Spawned
-from raftsched.state.rules.children import parents
+from raftsched.state.rules.children import journal, parents
 from raftsched.state.rules.creation.checks import check_jobs, check_profiles
 from raftsched.state.rules.creation.columns import JobColumns, columns, packed_columns
 from raftsched.state.rules.creation.new_jobs import intern_profiles, write_jobs
@@ -15,6 +15,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions import families
 from raftsched.store.executions.families import ChildRange, Family, Spawn, Upload
 from raftsched.store.writer import has_at_least
+from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JournalEntry
 
 # A log entry's work is limited, and measured in rows written. A page counts as a fixed part, and one row for this many
 # bytes.
@@ -24,8 +25,18 @@ _BYTES_PER_ROW = 1_024
 
 def apply_spawn_children(context: ApplyContext, command: command_pb2.SpawnChildren) -> Spawned:
     """Takes one page of an upload. Raises LeaseOver, InvalidField or JobStateForbids."""
-    writer, table = context.writer, context.tables.families
     execution_row = parents.leased_row(context, command.execution, command.token)
+    if (spawned := _upload_page(context, command, execution_row)).spawn:
+        entry = JournalEntry(
+            type=JOURNAL_ENTRY_TYPE_SPAWN, name=command.key, spawn=spawned.spawn, concurrent=command.concurrent
+        )
+        entry.children.total = spawned.count
+        journal.record(context, command.execution, command.token, execution_row, entry)
+    return spawned
+
+
+def _upload_page(context: ApplyContext, command: command_pb2.SpawnChildren, execution_row: bytes) -> Spawned:
+    writer, table = context.writer, context.tables.families
     family = parents.family_for(context, command.execution, execution_row)
     if spawn := families.spawn_of_key(writer, family.id, command.key):
         return Spawned(spawn.number, spawn.total)

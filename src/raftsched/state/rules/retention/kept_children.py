@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.store import keys
-from raftsched.store.executions import families, family_walks, trees
+from raftsched.store.executions import families, family_walks, journals, trees
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.records.expiry_rows import Awaited
@@ -34,8 +34,15 @@ def release(context: ApplyContext, family: Family) -> None:
 
 
 def on_executions_removed(context: ApplyContext, execution_keys: Sequence[bytes]) -> None:
-    """Starts to remove the families of these executions, unless a replay has taken them over."""
-    for execution, family in families.among_executions(context.writer, [*map(keys.unpack_id, execution_keys)]):
+    """Starts to remove the journals and families of these executions, unless a replay has taken them over."""
+    writer, table, executions = context.writer, context.tables.families, [*map(keys.unpack_id, execution_keys)]
+    for journal in journals.among(writer, executions):
+        writer.delete(table, families.key_of(families.JOURNAL_OF, journal.execution))
+        if journal.lease_key:
+            writer.delete(table, journal.lease_key)
+        if not journal.is_replayed:
+            writer.put(table, families.key_of(families.TO_FORGET, journal.id), b"")
+    for execution, family in families.among_executions(writer, executions):
         if family.execution == execution:
             release(context, family)
             family_walks.begin(context.writer, context.index, Walk(Action.REMOVE, family.id))

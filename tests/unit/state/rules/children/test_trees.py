@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForbids, LeaseOver, NoRetryWaiting
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import family_walks
+from raftsched.state.commands import family_work
 from raftsched.state.queries.bulk_search import find_items
 from raftsched.state.queries.children import counts_of
 from raftsched.state.results import Done, JobCancelled, JobChanged, JobsCreated, Rejected, Replayed
@@ -31,8 +31,8 @@ LATER_MS = START_MS + 100 * DAY_MS
 @pytest.fixture(autouse=True)
 def slow_walks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes a walk take a log entry for each child, so that a few children behave like millions."""
-    monkeypatch.setattr(family_walks, "ROWS", 5)
-    monkeypatch.setattr(family_walks, "AT_ONCE", 1)
+    monkeypatch.setattr(family_work, "ROWS", 5)
+    monkeypatch.setattr(family_work, "AT_ONCE", 1)
 
 
 def finish_walks(node: Node) -> None:

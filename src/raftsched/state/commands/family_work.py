@@ -1,8 +1,10 @@
-"""Runs the walks that cancel, replay or remove families (store/executions/family_walks.py), after each log entry.
+"""Does a bounded part of the deferred work of families and journals after each log entry.
 
-A *walk* applies one such action to a family, in bounded slices. Walks take turns, so a small tree never waits for the
-end of a large one. While any remain, the leader proposes the command Tick, so that an idle cluster has log entries to
-run them after. Each slice function returns the position at which its walk continues, or None when the walk is done.
+The work waits in stored queues (store/executions/families.py), each of which has its own budget. While any remains, the
+leader proposes the command Tick, so that an idle cluster has log entries to run it after.
+
+A *walk* cancels, replays or removes a family in slices. Walks take turns, so a small tree never waits for the end of a
+large one. Each slice function returns the position at which its walk continues, or None when the walk is done.
 """
 
 from collections.abc import Callable
@@ -12,26 +14,61 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling
+from raftsched.state.rules.children import cancelling, spawning, waiting
 from raftsched.state.rules.retention import kept_children
-from raftsched.state.rules.row_budget import Budget
+from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks, trees
 from raftsched.store.executions.family_walks import Action, Position, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 
-# The budget of one log entry, and the most children or rows that are handled between two checks of it.
+# The walks' budget in one log entry, and the most children or rows that are handled between two checks of it.
 ROWS = 1_500
 AT_ONCE = 100
 
+# Gets the key and the value of a queue's first item. It removes and handles the item, and may queue it again, or
+# returns False if the item must wait for a later log entry.
+_HandleItem = Callable[[ApplyContext, bytes, bytes, Budget], bool]
+
 
 def advance(context: ApplyContext) -> None:
-    budget = Budget(context.writer, ROWS)
-    while not budget.is_spent and (taken := family_walks.take(context.writer, context.index)):
-        walk, position = taken
-        if (following := _ADVANCE[walk.action](context, walk, position, budget)) is not None:
-            family_walks.begin(context.writer, context.index + 1, walk, following)
+    for queue, handle_item in _QUEUES.items():
+        budget = Budget(context.writer, ROWS if queue == families.TO_WALK else MAX_ROWS)
+        while not budget.is_spent and (item := next(families.scan(context.writer, queue), None)):
+            if not handle_item(context, *item, budget):
+                break
+        if queue == families.TO_WALK:
+            # The waits are checked against the executions as the walks have left them.
+            context.flush()
+
+
+def _walk(context: ApplyContext, key: bytes, _value: bytes, budget: Budget) -> bool:
+    if key > families.key_of(families.TO_WALK, context.index + 1):
+        # Every walk has had its turn in this log entry.
+        return False
+    walk, position = family_walks.take(context.writer, key)
+    if (following := _ADVANCE[walk.action](context, walk, position, budget)) is not None:
+        family_walks.begin(context.writer, context.index + 1, walk, following)
+    return True
+
+
+def _by_id(handle: Callable[[ApplyContext, int, bytes], None]) -> _HandleItem:
+    """Adapts a function that takes the last id of an item's key, and the item's value."""
+
+    def handle_item(context: ApplyContext, key: bytes, value: bytes, _budget: Budget) -> bool:
+        context.writer.delete(context.tables.families, key)
+        handle(context, keys.unpack_id(key[-keys.ID_BYTES :]), value)
+        return True
+
+    return handle_item
+
+
+def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
+    found = islice(families.scan(context.writer, families.key_of(families.JOURNAL, journal)), AT_ONCE)
+    context.writer.delete_many(context.tables.families, deleted := [key for key, _ in found])
+    if len(deleted) == AT_ONCE:
+        context.writer.put(context.tables.families, families.key_of(families.TO_FORGET, journal), b"")
 
 
 def _visit_children(
@@ -87,6 +124,7 @@ def _replay_children(context: ApplyContext, jobs: range) -> None:
         for key, row in context.executions.get_many(newest)
         if row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
         and not is_finished(row)
+        and not trees.journal_that_handled(context.writer, rows.number_at(row, rows.EXECUTION_JOB))
         and not trees.refuses_replay(
             context.writer, context.executions, rows.number_at(row, rows.EXECUTION_JOB), keys.unpack_id(key)
         )
@@ -124,4 +162,11 @@ _ADVANCE: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | 
     Action.CANCEL_JOB: _cancel_job,
     Action.REPLAY: _replay,
     Action.REMOVE: _remove,
+}
+_QUEUES: dict[bytes, _HandleItem] = {
+    families.TO_WALK: _walk,
+    families.TO_RECHECK: _by_id(waiting.recheck),
+    families.TO_CREATE: _by_id(spawning.create_page),
+    families.TO_DISCARD: _by_id(spawning.discard_page),
+    families.TO_FORGET: _by_id(_forget_journal),
 }

@@ -1,0 +1,191 @@
+"""Keeps an execution's journal: its handler's steps, spawns, waits, cancels and patches, in order. From level 5 on.
+
+Workers compare each run with the journal (docs/journal-protocol.md). The cluster decides which outcomes are final:
+
+    PENDING --> DONE                                                      final
+        '-----> FAILED, TIMED_OUT --the run begins another call--> handled: final
+                   |
+                   '--unhandled: a failed step runs again, and a failed wait is evaluated again. A timeout stays,
+                      until a replay or a snooze by the handler reopens it.
+
+Invariants:
+
+* A failure is handled before the call after it can take effect. So if a fallback may have run, the step or the child
+  that it replaces does not run again.
+* Entries are only appended, and a DONE step never changes.
+* Applying a command twice is like applying it once, also after later commands of its run.
+* A replay takes the journal over together with the family, or else neither (replaying.py).
+
+An execution from before level 5 starts with an empty journal. As its next run repeats its calls, each is looked up in
+the records of level 4, and appended.
+"""
+
+from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import JournalAmended
+from raftsched.state.rules.children import parents
+from raftsched.store import keys, rows
+from raftsched.store.executions import journals
+from raftsched.store.executions.families import Spawn
+from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_PATCH,
+    JOURNAL_ENTRY_TYPE_SPAWN,
+    JOURNAL_ENTRY_TYPE_STEP,
+    JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_FAILED,
+    JOURNAL_OUTCOME_RESULT_LOST,
+    AmendJournalRequest,
+    JournalEntry,
+)
+
+
+class Run:
+    """One command's access to a journal, on behalf of the run under the lease `token`.
+
+    `journal` is stored with its first entry, so a refused command leaves none behind.
+    """
+
+    def __init__(self, context: ApplyContext, execution: int, token: int, execution_row: bytes) -> None:
+        self._context = context
+        self._writer = context.writer
+        self._execution_row = execution_row
+        self.token = token
+        self.journal = journal_for(context, execution, execution_row)
+
+    def find(self, identity: bytes) -> StoredJournalEntry | None:
+        return journals.find(self._writer, self.journal.id, identity)
+
+    def check_room(self) -> None:
+        """Raises InvalidField if the journal is full."""
+        if self.journal.length >= (limit := limits.JOURNAL_MAX_ENTRIES):
+            problem = f"an execution can make at most {limit:,} steps, spawns and waits; move some into children"
+            raise InvalidField(problem, field="execution_id", limit=str(limit))
+
+    def append(self, identity: bytes, entry: JournalEntry) -> StoredJournalEntry:
+        entry.start_time.FromMilliseconds(self._context.now_ms)
+        if entry.outcome == JOURNAL_OUTCOME_DONE:
+            entry.end_time.CopyFrom(entry.start_time)
+        stored = StoredJournalEntry(entry=entry, token=self.token)
+        journals.append(self._writer, self.journal, identity, stored)
+        return stored
+
+    def replace(self, stored: StoredJournalEntry) -> None:
+        journals.replace(self._writer, self.journal.id, stored)
+
+    def record(self, entry: JournalEntry) -> None:
+        """Appends a call that is DONE at once, unless the journal has it."""
+        if self.find(identity := journals.identity_of(entry.type, entry.name)) is None:
+            go_past_failures(self._context, self.journal, self.token)
+            entry.outcome = JOURNAL_OUTCOME_DONE
+            self.append(identity, entry)
+            self.reset_attempts()
+
+    def reset_attempts(self) -> None:
+        """Gives the stage that begins all the attempts of the retry policy.
+
+        A run that has left its journal gets none: with a random name for a step, it would be retried forever.
+        """
+        row = self._execution_row
+        is_on_path = self.journal.warning_token != self.token
+        if is_on_path and any(row[rows.EXECUTION_FAILURES]) and parents.is_leased(row, self.token):
+            reset = rows.changed_execution(row, failures=0)
+            self._context.executions.put(keys.pack_id(self.journal.execution), reset, same_state=True)
+
+
+def begin_level(context: ApplyContext) -> None:
+    journals.put_start(context.writer, journals.Start(context.token, context.state.executions))
+
+
+def journal_for(context: ApplyContext, execution: int, execution_row: bytes) -> StoredJournal:
+    """Returns the execution's journal, or an empty one that is not stored yet."""
+    if journal := journals.of_execution(context.writer, execution):
+        return journal
+    digest = journals.payload_digest(context.writer, execution, execution_row)
+    return StoredJournal(id=execution, execution=execution, payload_digest=digest)
+
+
+def record(context: ApplyContext, execution: int, token: int, execution_row: bytes, entry: JournalEntry) -> None:
+    """Records a spawn or its cancel, if the lease has a journal. The limit on spawns bounds these entries."""
+    if journals.covers(context.writer, token):
+        Run(context, execution, token, execution_row).record(entry)
+
+
+def entry_of_spawn(context: ApplyContext, journal: StoredJournal, spawn: Spawn) -> StoredJournalEntry | None:
+    """The result is None only for a spawn from before level 5 that no run has repeated."""
+    return journals.find(context.writer, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, spawn.key))
+
+
+def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) -> None:
+    """Flags as handled the failures that the run under this lease has got. Call when it goes on, or returns."""
+    writer = context.writer
+    for stored in journals.unhandled(writer, journal.id, token):
+        entry = stored.entry
+        # A worker of 0.4.0 cannot say that it has merely ignored a failed child.
+        if entry.outcome == JOURNAL_OUTCOME_RESULT_LOST or (entry.failed_spawns and not journal.HasField("strict")):
+            continue
+        entry.handled = True
+        journals.replace(writer, journal.id, stored)
+        for number in entry.failed_spawns:
+            spawn = parents.spawn_of(context, journal.execution, number, field="spawn")
+            if spawned := entry_of_spawn(context, journal, spawn):
+                spawned.handled_showings, spawned.handled_failures = spawn.showings, spawn.shown
+                journals.replace(writer, journal.id, spawned)
+
+
+def unhandle_spawn(context: ApplyContext, journal: StoredJournal, spawn: Spawn) -> None:
+    """Makes the spawn's failures unhandled, so that the waits which have seen them are evaluated again."""
+    if (spawned := entry_of_spawn(context, journal, spawn)) is None or not spawned.waits:
+        return
+    for position in spawned.waits:
+        wait = journals.get(context.writer, journal.id, position)
+        if wait.entry.outcome in (JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_FAILED):
+            wait.entry.outcome = JOURNAL_OUTCOME_FAILED
+            _unhandle(context, journal, wait)
+    journals.replace(context.writer, journal.id, StoredJournalEntry(entry=spawned.entry))
+
+
+def _unhandle(context: ApplyContext, journal: StoredJournal, stored: StoredJournalEntry) -> None:
+    # Without a token, only a run that gets the failure anew can go past it.
+    stored.entry.handled, stored.token = False, 0
+    journals.replace(context.writer, journal.id, stored)
+
+
+def apply_amend_journal(context: ApplyContext, command: AmendJournalRequest) -> JournalAmended:
+    """Raises LeaseOver or InvalidField."""
+    writer, execution = context.writer, command.execution_id
+    run = Run(context, execution, command.token, parents.leased_row(context, execution, command.token))
+    check_amendment(command)
+    if not journals.covers(writer, command.token):
+        raise InvalidField("belongs to a lease without a journal", field="token")
+    spawns = [parents.spawn_of(context, execution, one, field="unhandled_spawns") for one in command.unhandled_spawns]
+    # The journal of an older execution does not show how far it has come, so it keeps to the old code.
+    is_patched = bool(command.patch) and not journals.predates_journals(writer, run.journal.id)
+    if is_patched and not run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_PATCH, command.patch)):
+        run.check_room()
+        run.append(
+            identity, JournalEntry(type=JOURNAL_ENTRY_TYPE_PATCH, name=command.patch, outcome=JOURNAL_OUTCOME_DONE)
+        )
+    if command.warning:
+        run.journal.warning = command.warning[: limits.JOURNAL_WARNING_MAX_LENGTH]
+        run.journal.warning_token = command.token
+        journals.put(writer, run.journal)
+    for name in command.unhandled_steps:
+        if (step := run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))) and step.entry.handled:
+            _unhandle(context, run.journal, step)
+    for spawn in spawns:
+        if not spawn.cancelled:
+            unhandle_spawn(context, run.journal, spawn)
+    return JournalAmended(is_patched)
+
+
+def check_amendment(command: AmendJournalRequest) -> None:
+    """Raises InvalidField."""
+    for field, limit, unit in (
+        ("patch", limits.PATCH_NAME_MAX_LENGTH, "characters"),
+        ("unhandled_steps", limits.UNHANDLED_AT_ONCE, "names"),
+        ("unhandled_spawns", limits.UNHANDLED_AT_ONCE, "numbers"),
+    ):
+        if len(getattr(command, field)) > limit:
+            raise InvalidField(f"may have at most {limit:,} {unit}", field=field, limit=str(limit))

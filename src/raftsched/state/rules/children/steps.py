@@ -1,0 +1,160 @@
+"""Records steps in the journal. A worker begins a step by claiming its dedup key, and ends it by completing that key.
+
+A run may call a name again after it has failed. Each such call has its own entry, with a higher `repeat`, and only the
+newest entry of a name ever changes. Workers of 0.4.0 send no `StepCall`, so their failed steps stay PENDING.
+"""
+
+from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import KeyClaimed
+from raftsched.state.rules.children import cancelling
+from raftsched.state.rules.children.journal import Run, go_past_failures
+from raftsched.store import keys, rows
+from raftsched.store.executions import families, journals
+from raftsched.store.executions.dedup_rows import DedupRow
+from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_STEP,
+    JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_FAILED,
+    JOURNAL_OUTCOME_PENDING,
+    JOURNAL_OUTCOME_RESULT_LOST,
+    JournalEntry,
+    StepError,
+)
+from raftsched.v1.execution_pb2 import RESULT_ENCODING_JSON
+
+# A step's key is the execution's idempotency key, this separator, and the step's name.
+SEPARATOR = "/step/"
+
+
+def claim(context: ApplyContext, command: ClaimKey, of_level_4: DedupRow | None) -> KeyClaimed | None:
+    """Begins a step under a valid lease, or returns its result. Returns None if the key is no step of a journal.
+
+    Raises JobStateForbids or InvalidField.
+    """
+    if not command.keep_while_unfinished or not (found := _step_of(context, command, command.execution)):
+        return None
+    name, execution_row = found
+    run, call = Run(context, command.execution, command.token, execution_row), command.step
+    stored = run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))
+    entry = JournalEntry(
+        type=JOURNAL_ENTRY_TYPE_STEP,
+        name=name,
+        repeat=call.repeat,
+        outcome=JOURNAL_OUTCOME_PENDING,
+        concurrent=call.concurrent,
+    )
+    if (
+        not stored
+        and of_level_4
+        and of_level_4.completed
+        and journals.predates_journals(context.writer, run.journal.id)
+    ):
+        entry.value, entry.encoding = of_level_4.result, RESULT_ENCODING_JSON
+        run.record(entry)
+        stored = run.find(identity)
+    if stored and stored.entry.outcome in (JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_RESULT_LOST):
+        return KeyClaimed(False, True, stored.entry.value, stored.token, families.NEVER_MS)
+    if cancelling.is_being_cancelled(context, command.execution, execution_row):
+        raise JobStateForbids("The execution is being cancelled, so it cannot begin a step.")
+    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS)
+    if stored and stored.token == command.token and call.repeat <= stored.entry.repeat:
+        # The claim has arrived before.
+        return granted
+
+    run.check_room()
+    go_past_failures(context, run.journal, command.token)
+    # The step's own earlier failure may just have become handled.
+    stored = stored and run.find(identity)
+    if stored is None:
+        run.append(identity, entry)
+    elif stored.entry.handled:
+        entry.repeat = stored.entry.repeat + 1
+        run.append(identity, entry)
+    else:
+        entry.position, entry.repeat = stored.entry.position, stored.entry.repeat
+        entry.concurrent |= stored.entry.concurrent
+        entry.start_time.FromMilliseconds(context.now_ms)
+        stored.entry.CopyFrom(entry)
+        stored.token = command.token
+        run.replace(stored)
+    if not command.HasField("step"):
+        _index_by_lease(context, run, _lease_key(command))
+    return granted
+
+
+def complete(context: ApplyContext, command: CompleteKey) -> bool:
+    """Ends a step. Returns False if the key is no step of a journal. Raises KeyNotOwned or InvalidField.
+
+    A result counts even after the lease has ended, unless another run has claimed the step since.
+    """
+    call = command.step
+    execution = call.execution_id or int.from_bytes(
+        context.writer.get(context.tables.families, _lease_key(command)) or b""
+    )
+    if not execution or not (found := _step_of(context, command, execution)):
+        return False
+    name, execution_row = found
+    run = Run(context, execution, command.token, execution_row)
+    if (stored := run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))) is None:
+        return False
+    if stored.token != command.token:
+        raise KeyNotOwned(key=command.key)
+    check_error(call.error)
+    entry = stored.entry
+    is_failure = call.HasField("error") and not call.result_lost
+    if entry.outcome != JOURNAL_OUTCOME_PENDING or (is_failure and call.repeat < entry.repeat):
+        # The completion has arrived before.
+        return True
+
+    entry.concurrent |= call.concurrent
+    entry.end_time.FromMilliseconds(context.now_ms)
+    if call.HasField("error"):
+        entry.outcome = JOURNAL_OUTCOME_FAILED if is_failure else JOURNAL_OUTCOME_RESULT_LOST
+        entry.error.CopyFrom(call.error)
+    else:
+        entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, command.result, RESULT_ENCODING_JSON
+        # A worker of 0.4.0 would not report a run that has left its journal; see `reset_attempts`.
+        if command.HasField("step"):
+            run.reset_attempts()
+    run.replace(stored)
+    return True
+
+
+def check_error(error: StepError) -> None:
+    """Raises InvalidField."""
+    for field, size, limit, unit in (
+        ("message", len(error.message.encode()), limits.ERROR_MAX_BYTES, "bytes"),
+        ("error_class", len(error.error_class), limits.ERROR_CLASS_MAX_LENGTH, "characters"),
+        ("details", len(error.details), limits.STEP_ERROR_DETAILS_MAX_BYTES, "bytes"),
+    ):
+        if size > limit:
+            raise InvalidField(f"may have at most {limit:,} {unit}", field=f"step.error.{field}", limit=str(limit))
+
+
+def _step_of(context: ApplyContext, command: ClaimKey | CompleteKey, execution: int) -> tuple[str, bytes] | None:
+    """Returns the step's name and the execution's row, if the key is a step in that execution's journal."""
+    if not journals.covers(context.writer, command.token):
+        return None
+    if (execution_row := context.executions.get(keys.pack_id(execution))) is None:
+        return None
+    job, time_ms = (rows.number_at(execution_row, part) for part in (rows.EXECUTION_JOB, rows.EXECUTION_SCHEDULED_FOR))
+    namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message.namespace
+    owner, _, name = command.key.partition(SEPARATOR)
+    return (name, execution_row) if (owner, command.namespace) == (f"{job}@{time_ms}", namespace) else None
+
+
+def _lease_key(command: ClaimKey | CompleteKey) -> bytes:
+    return families.key_of(families.BY_LEASE, command.token) + families.hashed(command.key.partition(SEPARATOR)[0])
+
+
+def _index_by_lease(context: ApplyContext, run: Run, lease_key: bytes) -> None:
+    writer, journal = context.writer, run.journal
+    if journal.lease_key != lease_key:
+        if journal.lease_key:
+            writer.delete(context.tables.families, journal.lease_key)
+        journal.lease_key = lease_key
+        writer.put(context.tables.families, lease_key, keys.pack_id(journal.execution))
+        journals.put(writer, journal)

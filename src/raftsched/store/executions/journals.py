@@ -1,0 +1,142 @@
+"""The rows of journals in the table `families`. From level 5 on; state/rules/children/journal.py has the rules.
+
+    JOURNAL_OF, execution u64 -> StoredJournal
+    JOURNAL, journal u64, ENTRY, position u32 -> StoredJournalEntry
+    JOURNAL, journal u64, INDEX, identity -> the position u32 of the newest entry with that identity
+    JOURNAL, journal u64, UNHANDLED, StoredJournalEntry.token u64, position u32 -> empty
+    BY_LEASE, token u64, hash of the idempotency key -> execution u64, which a 0.4.0 worker omits when it ends a step
+    TO_FORGET, journal u64 -> empty: these rows have yet to be deleted
+
+Invariant: an entry has an UNHANDLED row exactly if `is_unhandled`.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
+from raftsched.model.errors import ImpossibleState
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import ids_with_rows
+from raftsched.store.environment import Reads
+from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
+from raftsched.store.writer import Writer
+from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
+
+ENTRY, INDEX, UNHANDLED = b"e", b"i", b"u"
+# A key in `meta`, for the fields of Start.
+META_START = b"journals_start"
+
+
+class Start(NamedTuple):
+    """The moment at which the cluster began to keep journals."""
+
+    # Only later leases use journals, so no journal begins in the middle of a run.
+    token: int
+    # Executions up to this id may have steps, spawns and waits in the records of level 4.
+    execution: int
+
+
+def put_start(writer: Writer, start: Start) -> None:
+    writer.put(writer.tables.meta, META_START, id_columns.pack_ids(start))
+
+
+def start_of(reader: Reads) -> Start | None:
+    value = reader.get(reader.tables.meta, META_START)
+    return Start(*keys.unpack_pair(value)) if value else None
+
+
+def covers(reader: Reads, token: int) -> bool:
+    """Whether the calls under this lease are recorded in journals."""
+    return (start := start_of(reader)) is not None and token > start.token
+
+
+def predates_journals(reader: Reads, execution: int) -> bool:
+    """Whether the cluster keeps journals, but did not when this execution fired."""
+    return (start := start_of(reader)) is not None and execution <= start.execution
+
+
+def of_execution(reader: Reads, execution: int) -> StoredJournal | None:
+    value = reader.get(reader.tables.families, key_of(JOURNAL_OF, execution))
+    return StoredJournal.FromString(value) if value else None
+
+
+def among(reader: Reads, executions: Sequence[int]) -> list[StoredJournal]:
+    """Returns the journals of those executions that have one."""
+    found = ids_with_rows(reader.cursor(reader.tables.families), JOURNAL_OF, executions)
+    return [journal for execution in found if (journal := of_execution(reader, execution))]
+
+
+def put(writer: Writer, journal: StoredJournal) -> None:
+    key = key_of(JOURNAL_OF, journal.execution)
+    writer.put(writer.tables.families, key, journal.SerializeToString(deterministic=True))
+
+
+def payload_digest(reader: Reads, execution: int, execution_row: bytes) -> bytes:
+    """Returns the hash of the payload that a lease of the execution would carry."""
+    if execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
+        payload = reader.get(reader.tables.execution_payloads, keys.pack_id(execution))
+    else:
+        payload = reader.get(reader.tables.payloads, execution_row[rows.EXECUTION_JOB])
+    return keys.digest_key((payload or b"",))
+
+
+def is_unhandled(entry: JournalEntry) -> bool:
+    """Whether the entry is a failure that the handler has not gone past."""
+    return entry.outcome not in (JOURNAL_OUTCOME_PENDING, JOURNAL_OUTCOME_DONE) and not entry.handled
+
+
+def identity_of(entry_type: int, name: str) -> bytes:
+    """Returns the identity of any entry but a wait, which has `Wait.identity`."""
+    return bytes((entry_type,)) + keys.digest_key((name.encode(),))
+
+
+def find(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | None:
+    value = reader.get(reader.tables.families, key_of(JOURNAL, journal) + INDEX + identity)
+    return get(reader, journal, keys.unpack_small_id(value)) if value else None
+
+
+def get(reader: Reads, journal: int, position: int) -> StoredJournalEntry:
+    if (value := reader.get(reader.tables.families, _entry_key(journal, position))) is None:
+        raise ImpossibleState(f"entry {position} of journal {journal} is missing")
+    return StoredJournalEntry.FromString(value)
+
+
+def entries(reader: Reads, journal: int, start: int = 0) -> Iterator[StoredJournalEntry]:
+    found = scan(reader, key_of(JOURNAL, journal) + ENTRY, _entry_key(journal, start))
+    return (StoredJournalEntry.FromString(value) for _, value in found)
+
+
+def unhandled(reader: Reads, journal: int, token: int | None = None) -> list[StoredJournalEntry]:
+    """Returns the unhandled failures: those that the run under this lease has got, or all."""
+    prefix = key_of(JOURNAL, journal) + UNHANDLED
+    found = scan(reader, prefix if token is None else key_of(prefix, token))
+    return [get(reader, journal, keys.unpack_small_id(key[len(prefix) + keys.ID_BYTES :])) for key, _ in found]
+
+
+def append(writer: Writer, journal: StoredJournal, identity: bytes, stored: StoredJournalEntry) -> None:
+    stored.entry.position = journal.length
+    index_key = key_of(JOURNAL, journal.id) + INDEX + identity
+    writer.put(writer.tables.families, index_key, keys.pack_small_id(journal.length))
+    journal.length += 1
+    put(writer, journal)
+    _put_entry(writer, journal.id, stored)
+
+
+def replace(writer: Writer, journal: int, stored: StoredJournalEntry) -> None:
+    writer.delete(writer.tables.families, _unhandled_key(journal, get(writer, journal, stored.entry.position)))
+    _put_entry(writer, journal, stored)
+
+
+def _put_entry(writer: Writer, journal: int, stored: StoredJournalEntry) -> None:
+    table = writer.tables.families
+    writer.put(table, _entry_key(journal, stored.entry.position), stored.SerializeToString(deterministic=True))
+    if is_unhandled(stored.entry):
+        writer.put(table, _unhandled_key(journal, stored), b"")
+
+
+def _entry_key(journal: int, position: int) -> bytes:
+    return key_of(JOURNAL, journal) + ENTRY + keys.pack_small_id(position)
+
+
+def _unhandled_key(journal: int, stored: StoredJournalEntry) -> bytes:
+    return key_of(key_of(JOURNAL, journal) + UNHANDLED, stored.token) + keys.pack_small_id(stored.entry.position)
