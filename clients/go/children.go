@@ -1,6 +1,7 @@
 package raftsched
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,8 @@ const (
 // returns it.
 var ErrChildUnfinished = Permanent(errors.New("a child is unfinished: call Wait before reading the results"))
 
-// A ChildError is the error of [Children.Results] at a child that has ended without success. Get it with [errors.As].
+// A ChildError is the error of [Children.Results], and of a strict handler's [Execution.Wait], for a child that has
+// ended without success. Get it with [errors.As].
 type ChildError struct{ Child *pb.Child }
 
 func (e *ChildError) Error() string {
@@ -34,8 +36,10 @@ func (e *ChildError) Error() string {
 
 // Children are the jobs of one spawn, whose results have the type Out.
 type Children[Out any] struct {
-	parent       *Execution
-	spawn, count uint32
+	parent *flow
+	key    string
+	// entry has the spawn's number and size, and perhaps all its results.
+	entry *pb.JournalEntry
 }
 
 // Spawn starts jobs as children of the execution: all of them, or none if the sequence yields an error. It holds only
@@ -44,30 +48,42 @@ type Children[Out any] struct {
 // The first spawn for a key wins: later runs of the handler get the same children, and do not read the sequence. So
 // each spawn of a handler needs its own key, which may be empty.
 func Spawn[Out any](ctx context.Context, e *Execution, key string, jobs iter.Seq2[JobSpec, error]) (children *Children[Out], err error) {
-	err = e.inFlow(call{spawnCall, key}, func(f *flow) error {
-		page := &pb.SpawnChildrenRequest{ExecutionId: e.ID, Token: e.Token, Key: key}
-		f.locked(func() { f.uploads++; page.Upload = f.uploads })
-		response, err := upload(ctx, e.client, page, jobs)
-		if err == nil {
-			f.locked(func() { f.throughSpawn = max(f.throughSpawn, response.Spawn) })
-			children = &Children[Out]{e, response.Spawn, response.Count}
+	err = e.inFlow(callID{entryType: spawnEntry, name: key}, func(c *call) error {
+		entry := c.entry
+		if !isSettled(entry) {
+			response, err := c.upload(ctx, jobs)
+			if err != nil {
+				return err
+			}
+			entry = &pb.JournalEntry{Spawn: response.Spawn, Children: &pb.ChildCounts{Total: response.Count}}
 		}
-		return err
+		c.locked(func() {
+			c.journal.confirm(c.id)
+			c.throughSpawn = max(c.throughSpawn, entry.Spawn)
+		})
+		children = &Children[Out]{c.flow, key, entry}
+		return nil
 	})
 	return children, err
 }
 
 // upload sends pages until the spawn exists. The first page is empty, and asks whether it exists already.
-func upload(ctx context.Context, client *Client, page *pb.SpawnChildrenRequest, jobs iter.Seq2[JobSpec, error]) (*pb.SpawnChildrenResponse, error) {
+func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.SpawnChildrenResponse, error) {
+	page := &pb.SpawnChildrenRequest{ExecutionId: c.e.ID, Token: c.e.Token, Key: c.id.name, Upload: c.number}
 	pageBytes := 0
 	send := func() (*pb.SpawnChildrenResponse, error) {
-		response, err := pb.NewChildServiceClient(client).SpawnChildren(ctx, page)
+		// A step inside the sequence may have ended the run, and the list may then be incomplete.
+		if err := c.e.endedBy(); err != nil {
+			return nil, err
+		}
+		page.Concurrent = c.e.hasJournal && c.isConcurrent()
+		response, err := pb.NewChildServiceClient(c.e.client).SpawnChildren(ctx, page)
 		page.Offset, page.Jobs, pageBytes = page.Offset+uint32(len(page.Jobs)), nil, 0
 		var typed *Error
 		if errors.As(err, &typed) && typed.Reason == "DISKS_NEARLY_FULL" {
 			return nil, snooze(err, fullDisksSnooze)
 		}
-		return response, permanentIfRefused(err)
+		return response, c.clusterError(err)
 	}
 	if response, err := send(); err != nil || response.Spawn != 0 {
 		return response, err
@@ -106,10 +122,11 @@ func childJob(spec JobSpec) (*pb.Job, error) {
 }
 
 // Len returns the number of children.
-func (c *Children[Out]) Len() int { return int(c.count) }
+func (c *Children[Out]) Len() int { return int(c.entry.Children.GetTotal()) }
 
 // Results yields the results in the order of spawning, and fetches further pages as needed. An error ends the sequence.
-// It is a [*ChildError] at a failed child, and [ErrChildUnfinished] at an unfinished one. Both are permanent.
+// It is a [*ChildError] at a failed child. At an unfinished child, it is the ChildError of a later child if one has
+// failed, and otherwise [ErrChildUnfinished]. Both are permanent.
 func (c *Children[Out]) Results(ctx context.Context) iter.Seq2[Out, error] {
 	return func(yield func(Out, error) bool) {
 		var none Out
@@ -117,7 +134,7 @@ func (c *Children[Out]) Results(ctx context.Context) iter.Seq2[Out, error] {
 		for child, err := range c.list(ctx, false) {
 			result := none
 			if err == nil {
-				result, err = childResult[Out](child)
+				result, err = c.result(ctx, child)
 			}
 			if !yield(result, err) || err != nil {
 				return
@@ -126,19 +143,40 @@ func (c *Children[Out]) Results(ctx context.Context) iter.Seq2[Out, error] {
 		}
 		// The jobs of a large spawn are counted before they are listed.
 		if listed < c.Len() {
-			yield(none, ErrChildUnfinished)
+			yield(none, c.unfinished(ctx))
 		}
 	}
 }
 
-func childResult[Out any](child *pb.Child) (none Out, _ error) {
+func (c *Children[Out]) result(ctx context.Context, child *pb.Child) (none Out, _ error) {
 	switch child.State {
 	case pb.JobState_JOB_STATE_SUCCEEDED:
-		return decodeStored[Out](encoded{child.Result, child.Encoding}, "child job", child.JobId)
+		return decodeStored[Out](encoded{slices.Clone(child.Result), child.Encoding}, "child job", child.JobId)
 	case pb.JobState_JOB_STATE_DEAD_LETTER, pb.JobState_JOB_STATE_CANCELLED:
-		return none, Permanent(WithClass(&ChildError{child}, "raftsched.ChildFailed"))
+		return none, c.parent.childFailure(c.entry.Spawn, child)
 	}
-	return none, ErrChildUnfinished
+	return none, c.unfinished(ctx)
+}
+
+func (c *Children[Out]) unfinished(ctx context.Context) error {
+	return cmp.Or(c.parent.firstFailure(ctx, c.entry.Spawn), ErrChildUnfinished)
+}
+
+// firstFailure returns the error for a spawn's first failed child, or nil if it has none.
+func (f *flow) firstFailure(ctx context.Context, spawn uint32) error {
+	for child, err := range f.listChildren(ctx, spawn, true, 1) {
+		if err != nil {
+			return err
+		}
+		return f.childFailure(spawn, child)
+	}
+	return nil
+}
+
+func (f *flow) childFailure(spawn uint32, child *pb.Child) error {
+	err := &ChildError{child}
+	f.locked(func() { f.failures.add(callOutcome{spawn: spawn, err: err}) })
+	return Permanent(WithClass(err, "raftsched.ChildFailed"))
 }
 
 // Failed yields the children that have ended without success, with their positions and errors. An error of the call
@@ -149,21 +187,52 @@ func (c *Children[Out]) Failed(ctx context.Context) iter.Seq2[*pb.Child, error] 
 
 // Cancel cancels the unfinished children, with their descendants. These children can then no longer fail the parent.
 func (c *Children[Out]) Cancel(ctx context.Context) error {
-	if c.parent.isSuspended() {
-		// A deferred Cancel also runs when the handler leaves for a wait.
-		return ErrSuspended
+	e, spawn := c.parent.e, c.entry.Spawn
+	// A deferred Cancel also runs when the handler leaves for a wait, or after its context has ended.
+	if err := cmp.Or(e.endedBy(), ctx.Err()); err != nil {
+		return err
 	}
-	request := &pb.CancelChildrenRequest{ExecutionId: c.parent.ID, Token: c.parent.Token, Spawn: c.spawn}
-	_, err := pb.NewChildServiceClient(c.parent.client).CancelChildren(ctx, request)
-	return permanentIfRefused(err)
+	return e.inFlow(callID{entryType: cancelEntry, name: c.key}, func(cancel *call) error {
+		if !isSettled(cancel.entry) {
+			request := &pb.CancelChildrenRequest{ExecutionId: e.ID, Token: e.Token, Spawn: spawn}
+			if _, err := pb.NewChildServiceClient(e.client).CancelChildren(ctx, request); err != nil {
+				return cancel.clusterError(err)
+			}
+		}
+		cancel.locked(func() {
+			cancel.journal.confirm(cancel.id)
+			cancel.failures.notice(spawn)
+		})
+		return nil
+	})
 }
 
 func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb.Child, error] {
+	return func(yield func(*pb.Child, error) bool) {
+		c.parent.locked(func() { c.parent.failures.notice(c.entry.Spawn) })
+		if len(c.entry.Results) < c.Len() {
+			c.parent.listChildren(ctx, c.entry.Spawn, failedOnly, maxPageJobs)(yield)
+			return
+		}
+		// The journal has results only if all children have succeeded.
+		for _, child := range c.entry.Results {
+			if failedOnly || !yield(child, nil) {
+				return
+			}
+		}
+	}
+}
+
+func (f *flow) listChildren(ctx context.Context, spawn uint32, failedOnly bool, pageSize uint32) iter.Seq2[*pb.Child, error] {
 	return paged(func(token string) ([]*pb.Child, string, error) {
-		page, err := pb.NewChildServiceClient(c.parent.client).ListChildren(ctx, &pb.ListChildrenRequest{
-			ExecutionId: c.parent.ID, Spawn: c.spawn, FailedOnly: failedOnly, WithResults: !failedOnly,
-			PageSize: maxPageJobs, PageToken: token,
+		page, err := pb.NewChildServiceClient(f.e.client).ListChildren(ctx, &pb.ListChildrenRequest{
+			ExecutionId: f.e.ID, Spawn: spawn, FailedOnly: failedOnly, WithResults: !failedOnly,
+			PageSize: pageSize, PageToken: token,
 		})
+		// A read that the handler itself has cancelled does not end the run.
+		if ctx.Err() != context.Canceled {
+			err = f.clusterError(err)
+		}
 		return page.GetChildren(), page.GetNextPageToken(), err
 	})
 }

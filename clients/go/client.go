@@ -48,6 +48,8 @@ type Client struct {
 	// harness, if set, responds to the calls in place of nodes.
 	harness *Harness
 	waits   longPolls
+	// logger is set in the client of a worker or a harness, for the warnings of its executions.
+	logger *slog.Logger
 
 	mu     sync.Mutex
 	cursor int

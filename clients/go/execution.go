@@ -26,7 +26,8 @@ type Execution struct {
 	JobID uint64
 	// ScheduledFor is the occurrence's time on its schedule, without jitter, backoff or delay.
 	ScheduledFor time.Time
-	// Attempt counts from 1. A failure increments it, but a lost lease does not.
+	// Attempt counts from 1. A failure increments it, but a lost lease does not. A new spawn or wait, and a
+	// step's success, start the count again for later runs.
 	Attempt     int
 	MaxAttempts int
 	// Token is the fencing token, which increases with every lease. An external store that remembers the highest token
@@ -45,6 +46,11 @@ type Execution struct {
 	progress atomic.Pointer[pb.ProgressReport]
 	reports  atomic.Uint64
 	flow     atomic.Pointer[flow]
+	// ctx ends when the worker stops the handler. Unlike the handler's context, no middleware can replace it.
+	ctx context.Context
+	// hasJournal means that the cluster keeps a journal under this lease, and hasEntries that earlier runs have used it.
+	hasJournal, hasEntries bool
+	strict                 bool
 }
 
 // Client returns the worker's client, for example to create further jobs. It has the worker's token, whose role must
@@ -112,10 +118,6 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 	if key.Keep != 0 {
 		request.Keep = durationpb.New(key.Keep)
 	}
-	return dedup(ctx, e, request, work)
-}
-
-func dedup[T any](ctx context.Context, e *Execution, request *pb.ClaimRequest, work func() (T, error)) (result T, err error) {
 	keys, name := pb.NewDedupServiceClient(e.client), request.Key
 	request.Namespace, request.Token, request.ExecutionId = e.Namespace, e.Token, e.ID
 	claim, err := keys.Claim(ctx, request)

@@ -105,6 +105,10 @@ func failureOf(err error, tokens *tokenSource) *pb.Failure {
 // It collects the types in ErrorBases, outermost first, and joined errors in their order. The innermost type counts even
 // if it is anonymous, because retry policies may name it.
 func describe(err error, failure *pb.Failure) {
+	if step, ok := err.(*StepError); ok && step != nil {
+		step.describe(failure)
+		return
+	}
 	earlier := len(failure.ErrorBases)
 	for _, inner := range wrappedBy(err) {
 		describe(inner, failure)

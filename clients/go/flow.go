@@ -1,61 +1,88 @@
 package raftsched
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"sync"
 	"time"
 	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "raftsched/raftschedv1"
 )
 
-const maxStepName = 150
-
-var (
-	// ErrSuspended means that a wait is not over. Return it: the handler starts again from its first line when the wait
-	// is over. The worker suspends the execution whatever the handler returns. Middleware should not count it as a
-	// failure.
-	ErrSuspended = WithClass(snooze(errors.New("the execution is suspended in a wait"), 0), "raftsched.Waiting")
-	// ErrWaitTimeout means that a wait has reached its [WaitTimeout]. It is permanent if the handler returns it.
-	ErrWaitTimeout = Permanent(WithClass(errors.New("the wait has timed out"), "raftsched.WaitTimeout"))
+const (
+	maxEntryName   = 150
+	maxPageEntries = 1000
+	// For this long after a patch, a worker that does not know the patch leaves the execution to other workers.
+	rolloutTime   = time.Hour
+	rolloutSnooze = 5 * time.Second
 )
 
-// flow records the spawns, steps and waits of one run of a handler. The first such call allocates it. A handler that
-// starts again and makes the same calls sends the same requests, which is how the cluster recognizes its waits.
+// ErrJournalMismatch means that a run of a strict handler has skipped a step, spawn or wait of the earlier runs. The
+// worker reports it whatever the handler returns. See [HandleStrict].
+var ErrJournalMismatch = WithClass(errors.New("the run has left its journal"), "raftsched.JournalMismatch")
+
+// flow holds the state of one run's steps, spawns, waits, cancels and patches; see docs/journal-protocol.md. The first
+// such call allocates it.
 type flow struct {
-	mu sync.Mutex
+	e       *Execution
+	reading sync.Once
+	// patching guards patches, which holds this run's answers. It is held while the cluster decides.
+	patching sync.Mutex
+	patches  map[string]bool
+
+	// mu guards the remaining fields. It is never held during a call to the cluster.
+	mu       sync.Mutex
+	journal  journal
+	failures runFailures
 	// used holds the spawns and steps that are in progress or have succeeded.
-	used map[call]bool
-	// active counts the calls in progress. A wait overlaps with no other call, and no spawn begins during a step.
-	active map[callKind]int
-	// uploads counts the spawns that have begun.
-	uploads uint32
+	used map[callID]bool
+	// repeats counts the waits that have had an outcome, and the steps whose errors are in the journal. As in used,
+	// the keys have no repeat.
+	repeats map[callID]uint32
+	// active counts the calls in progress. A wait overlaps with no step or spawn, and no spawn begins during a step.
+	active map[pb.JournalEntryType]int
+	// begun counts the steps and spawns that have begun.
+	begun uint32
+	// working counts the steps between their claims and their completions, and workingBeforeDrain those of them that
+	// began before the worker's drain. stepEnded is signalled when they decrease.
+	working, workingBeforeDrain int
+	stepEnded                   sync.Cond
 	// The next wait for children covers the spawns with afterSpawn < number <= throughSpawn.
 	afterSpawn, throughSpawn uint32
-	// repeats counts the waits that have had an outcome.
-	repeats map[waitTarget]uint32
-	// suspended means that the cluster has recorded a wait. It is never reset.
-	suspended bool
+	// ended is the error that has ended the run. Further calls return it, and the worker reports it. It is set once.
+	ended error
+	// hasLeft means that a handler which is not strict has left its journal, so the run is no longer compared.
+	hasLeft   bool
+	endsEarly bool
 }
 
-type callKind string
-
-const spawnCall, stepCall, waitCall callKind = "spawn", "step", "wait"
-
+// A call is a step, spawn, wait or cancel in progress.
 type call struct {
-	kind callKind
-	name string
+	*flow
+	id callID
+	// entry is what the earlier runs have recorded for the call, or nil.
+	entry *pb.JournalEntry
+	// number is flow.begun just after the call's start. overlaps means that a step or spawn was in progress then.
+	number   uint32
+	overlaps bool
 }
 
-type waitTarget struct {
-	throughSpawn uint32
-	failFast     bool
-	signal       string
+func (e *Execution) ensureFlow() *flow {
+	if e.flow.Load() == nil {
+		f := &flow{
+			e: e, patches: map[string]bool{}, used: map[callID]bool{}, repeats: map[callID]uint32{},
+			active: map[pb.JournalEntryType]int{},
+		}
+		f.stepEnded.L = &f.mu
+		e.flow.CompareAndSwap(nil, f)
+	}
+	return e.flow.Load()
 }
 
 func (f *flow) locked(action func()) {
@@ -64,49 +91,190 @@ func (f *flow) locked(action func()) {
 	action()
 }
 
-func (e *Execution) isSuspended() (suspended bool) {
-	if f := e.flow.Load(); f != nil {
-		f.locked(func() { suspended = f.suspended })
+// end ends the run, unless it has ended already. It returns the error that the worker will report.
+func (f *flow) end(err error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.ended == nil {
+		f.ended = err
 	}
-	return suspended
+	return f.ended
 }
 
-// inFlow runs the body of a call, unless the run's other calls forbid it.
-func (e *Execution) inFlow(c call, body func(*flow) error) error {
-	if e.flow.Load() == nil {
-		e.flow.CompareAndSwap(nil, &flow{used: map[call]bool{}, active: map[callKind]int{}, repeats: map[waitTarget]uint32{}})
+// endedBy returns the error that has ended the run, or nil.
+func (e *Execution) endedBy() (err error) {
+	if f := e.flow.Load(); f != nil {
+		f.locked(func() { err = f.ended })
 	}
-	f, succeeded := e.flow.Load(), false
-	if err := f.begin(c); err != nil {
-		return permanentIfRefused(err)
+	return err
+}
+
+// stoppedBy returns the cause for which the worker has stopped the handler, or nil.
+func (e *Execution) stoppedBy() error {
+	// A connection can notice the deadline before the context does.
+	if deadline, bounded := e.ctx.Deadline(); bounded && !time.Now().Before(deadline) {
+		<-e.ctx.Done()
+	}
+	return context.Cause(e.ctx)
+}
+
+// Journal yields an execution's steps, spawns, waits, cancels and patches in order, with their outcomes. An error ends
+// the sequence.
+func (c *Client) Journal(ctx context.Context, executionID uint64) iter.Seq2[*pb.JournalEntry, error] {
+	return c.journal(ctx, executionID, 0)
+}
+
+func (c *Client) journal(ctx context.Context, executionID, leaseToken uint64) iter.Seq2[*pb.JournalEntry, error] {
+	return paged(func(token string) ([]*pb.JournalEntry, string, error) {
+		page, err := pb.NewChildServiceClient(c).GetJournal(ctx, &pb.GetJournalRequest{
+			ExecutionId: executionID, Token: leaseToken, PageSize: maxPageEntries, PageToken: token,
+		})
+		return page.GetEntries(), page.GetNextPageToken(), err
+	})
+}
+
+// read fetches the journal at the run's first call. It returns an error if the run has ended.
+func (f *flow) read() error {
+	e := f.e
+	f.reading.Do(func() {
+		if !e.hasEntries {
+			return
+		}
+		var entries []*pb.JournalEntry
+		// What a handler does after a cancel is compared too.
+		for entry, err := range e.client.journal(context.WithoutCancel(e.ctx), e.ID, e.Token) {
+			if err != nil {
+				f.end(err)
+				return
+			}
+			entries = append(entries, entry)
+		}
+		f.locked(func() { f.journal = newJournal(entries) })
+	})
+	return e.endedBy()
+}
+
+// amend sends AmendJournal. An error ends the run.
+func (f *flow) amend(ctx context.Context, request *pb.AmendJournalRequest) (*pb.AmendJournalResponse, error) {
+	request.ExecutionId, request.Token = f.e.ID, f.e.Token
+	response, err := pb.NewChildServiceClient(f.e.client).AmendJournal(ctx, request)
+	if err != nil {
+		return nil, f.end(permanentIfRefused(err))
+	}
+	return response, nil
+}
+
+// tooOld ends a run that needs a journal and has none.
+func (f *flow) tooOld(feature string) error {
+	message := feature + " needs cluster level 5: upgrade every node to 0.5.0"
+	return f.end(&Error{Code: codes.FailedPrecondition, Reason: "NODE_TOO_OLD", Message: message})
+}
+
+// inFlow runs the body of a call, unless the run's other calls or its journal forbid it. The body answers from the
+// call's entry if that is settled, and otherwise asks the cluster.
+func (e *Execution) inFlow(id callID, body func(*call) error) error {
+	f, succeeded := e.ensureFlow(), false
+	if e.strict && !e.hasJournal {
+		return f.tooOld("a strict handler")
+	}
+	if err := f.read(); err != nil {
+		return err
+	}
+	c, err := f.begin(id)
+	if err != nil {
+		return Permanent(err)
 	}
 	defer f.locked(func() {
-		f.active[c.kind]--
-		f.used[c] = succeeded && c.kind != waitCall
+		f.active[id.entryType]--
+		if !succeeded {
+			delete(f.used, id)
+		}
 	})
-	err := body(f)
+	if !isSettled(c.entry) {
+		if err := f.compareSend(c.id); err != nil {
+			return err
+		}
+	}
+	err = body(c)
 	succeeded = err == nil
 	return err
 }
 
-func (f *flow) begin(c call) error {
+func (f *flow) begin(id callID) (*call, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	switch {
-	case f.suspended:
-		return ErrSuspended
-	case c.kind != stepCall && f.active[stepCall] > 0:
-		return invalid(string(c.kind), "is not allowed during a step, because later runs skip the step")
-	case f.active[waitCall] > 0 || c.kind == waitCall && f.active[spawnCall] > 0:
-		return invalid("wait", "must not overlap with a spawn, a step or another wait")
-	case f.used[c] && c.kind == spawnCall:
-		return invalid("key", "%q is used twice; a key stands for one list of children, so give each spawn its own", c.name)
-	case f.used[c]:
-		return invalid("name", "%q is used twice; a name stands for one result, so give each step its own", c.name)
+	switch entryType := id.entryType; {
+	case entryType == cancelEntry && !f.e.strict:
+		// Only a strict handler would fail for a cancel that later runs skip.
+	case entryType != stepEntry && f.active[stepEntry] > 0:
+		return nil, invalid(entryNames[entryType], "is not allowed during a step, because later runs skip the step")
+	case f.active[waitEntry] > 0 || entryType == waitEntry && f.active[spawnEntry] > 0:
+		return nil, invalid("wait", "must not overlap with a spawn, a step or another wait")
+	case f.used[id] && entryType == spawnEntry:
+		return nil, invalid("key", "%q is used twice; a key stands for one list of children, so give each spawn its own", id.name)
+	case f.used[id]:
+		return nil, invalid("name", "%q is used twice; a name stands for one result, so give each step its own", id.name)
 	}
-	f.used[c] = true
-	f.active[c.kind]++
-	return nil
+	if id.entryType == stepEntry || id.entryType == spawnEntry {
+		f.used[id] = true
+		f.begun++
+	}
+	id.repeat = f.repeats[id]
+	c := &call{f, id, f.journal.reach(id), f.begun, f.active[stepEntry]+f.active[spawnEntry] > 0}
+	f.active[id.entryType]++
+	f.failures.calls++
+	return c, nil
+}
+
+// isConcurrent reports whether another step or spawn has overlapped with this one so far, in any run.
+func (c *call) isConcurrent() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.overlaps || c.begun != c.number || c.entry.GetConcurrent()
+}
+
+func (f *flow) compareSend(id callID) error {
+	return f.compare(func() *mismatch { return f.journal.checkSend(id) })
+}
+
+// compare applies J7 to the result of a check, which it calls under the lock.
+func (f *flow) compare(check func() *mismatch) error {
+	var left *mismatch
+	f.locked(func() {
+		if !f.hasLeft {
+			left = check()
+			f.hasLeft = left != nil && !f.e.strict
+		}
+	})
+	if left == nil {
+		return nil
+	}
+	err := fmt.Errorf("%w: %s; read changing values in a step, guard new code with Patched, or return with EndEarly",
+		ErrJournalMismatch, left.text)
+	switch {
+	case !f.e.strict:
+		return f.warn(err.Error())
+	case time.Since(left.patchedAt) < rolloutTime:
+		return f.end(snooze(err, rolloutSnooze))
+	}
+	return f.end(Permanent(err))
+}
+
+func (f *flow) warn(text string) error {
+	e := f.e
+	e.client.logger.Warn("a strict handler would have failed", "handler", e.Handler, "job", e.JobID, "warning", text)
+	_, err := f.amend(context.WithoutCancel(e.ctx), &pb.AmendJournalRequest{Warning: e.client.config.tokens.mask(text)})
+	return err
+}
+
+// clusterError prepares the error of a call to the cluster for the handler. A call without an answer ends the run,
+// because it may have taken effect, and the next run would not get the same error.
+func (f *flow) clusterError(err error) error {
+	var typed *Error
+	if errors.As(err, &typed) && (typed.retryable() || typed.Code == codes.Canceled) {
+		return f.end(err)
+	}
+	return permanentIfRefused(err)
 }
 
 // permanentIfRefused makes an error permanent if the next attempt would get it too.
@@ -121,102 +289,81 @@ func permanentIfRefused(err error) error {
 	return err
 }
 
-// A WaitOption configures [Execution.Wait] or [WaitSignal].
-type WaitOption func(*pb.CheckWaitRequest)
-
-// WaitTimeout ends a wait with [ErrWaitTimeout], this long after the first run reached it.
-// Later runs get the same error, so a timeout of zero cannot be used to poll.
-func WaitTimeout(timeout time.Duration) WaitOption {
-	return func(r *pb.CheckWaitRequest) { r.Timeout = durationpb.New(max(timeout, 0)) }
+// Patched reports whether the execution takes the new branch of a change to the handler's code. It is false for an
+// execution that has passed this point with the old code, and true for all others. Every run gets the same answer.
+func (e *Execution) Patched(ctx context.Context, name string) (applies bool, err error) {
+	f, id := e.ensureFlow(), callID{entryType: patchEntry, name: name}
+	if !e.hasJournal {
+		return false, f.tooOld("Patched")
+	}
+	if err := cmp.Or(f.read(), checkEntryName(name)); err != nil {
+		return false, err
+	}
+	f.patching.Lock()
+	defer f.patching.Unlock()
+	applies, decided := f.patches[name]
+	if !decided {
+		f.locked(func() {
+			applies = f.journal.reach(id) != nil
+			decided = applies || !f.journal.isAtEnd()
+		})
+	}
+	if !decided {
+		if err := f.compareSend(id); err != nil {
+			return false, err
+		}
+		response, err := f.amend(ctx, &pb.AmendJournalRequest{Patch: name})
+		if err != nil {
+			return false, err
+		}
+		applies = response.Patched
+	}
+	f.patches[name] = applies
+	return applies, nil
 }
 
-// FailFast ends a wait for children as soon as one has failed. The others continue; see [Children.Cancel].
-func FailFast() WaitOption { return func(r *pb.CheckWaitRequest) { r.FailFast = true } }
-
-// Wait returns nil if the children that the handler has spawned so far have ended, with or without success. Otherwise
-// it returns [ErrSuspended]. A suspended execution uses no slot and no attempt.
+// EndEarly declares that the handler returns on purpose before the end of its journal. It returns its argument:
 //
-// The code before a wait runs again after it, so put its side effects into [RunStep].
-func (e *Execution) Wait(ctx context.Context, options ...WaitOption) error {
-	_, err := e.wait(ctx, "", options)
+//	return raftsched.EndEarly(e, "withdrawn"), nil
+func EndEarly[T any](e *Execution, result T) T {
+	f := e.ensureFlow()
+	f.locked(func() { f.endsEarly = true })
+	return result
+}
+
+// conclude checks what the handler and its middleware have returned, and returns the error to report.
+func (f *flow) conclude(err error) error {
+	if cause := f.e.stoppedBy(); f.e.endedBy() != nil || cause != nil && cause != ErrCancelled {
+		return err
+	}
+	var failures runFailures
+	var endsEarly bool
+	f.locked(func() { failures, endsEarly = f.failures, f.endsEarly })
+	if err != nil {
+		for _, request := range failures.unhandled(err, f.e.strict) {
+			if _, unsent := f.amend(context.WithoutCancel(f.e.ctx), request); unsent != nil {
+				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
+			}
+		}
+		return err
+	}
+	if !endsEarly {
+		if err = f.read(); err == nil {
+			err = f.compare(f.journal.checkReturn)
+		}
+	}
+	if err == nil && len(failures.ignored) > 0 {
+		err = f.warn(fmt.Sprintf("the handler has ignored the failed children of spawn %d; read Results or Failed, "+
+			"or wait with AllowFailures", failures.ignored[0]))
+	}
 	return err
 }
 
-// WaitSignal returns the value of a signal from [Client.Signal]. Until the signal has come, it suspends the execution
-// as [Execution.Wait] does.
-func WaitSignal[T any](ctx context.Context, e *Execution, name string, options ...WaitOption) (value T, err error) {
-	if name == "" {
-		return value, Permanent(invalid("name", "must not be empty"))
+func checkEntryName(name string) error {
+	if name == "" || utf8.RuneCountInString(name) > maxEntryName {
+		return Permanent(invalid("name", "must have 1 to %d characters", maxEntryName))
 	}
-	stored, err := e.wait(ctx, name, options)
-	if err != nil {
-		return value, err
-	}
-	return decodeStored[T](stored, "signal", name)
-}
-
-func (e *Execution) wait(ctx context.Context, signal string, options []WaitOption) (value encoded, err error) {
-	request := &pb.CheckWaitRequest{ExecutionId: e.ID, Token: e.Token, Signal: signal}
-	for _, option := range options {
-		option(request)
-	}
-	err = e.inFlow(call{kind: waitCall}, func(f *flow) error {
-		// No other call is in progress, so only the flag for the worker needs the lock.
-		if signal == "" {
-			request.AfterSpawn, request.ThroughSpawn = f.afterSpawn, f.throughSpawn
-		}
-		target := waitTarget{request.ThroughSpawn, request.FailFast, signal}
-		request.Repeat = f.repeats[target]
-		response, err := pb.NewChildServiceClient(e.client).CheckWait(ctx, request)
-		if err != nil {
-			return permanentIfRefused(err)
-		}
-		f.repeats[target]++
-		switch response.Outcome {
-		case pb.WaitOutcome_WAIT_OUTCOME_SUSPEND:
-			f.locked(func() { f.suspended = true })
-			return ErrSuspended
-		case pb.WaitOutcome_WAIT_OUTCOME_TIMED_OUT:
-			if signal != "" {
-				return fmt.Errorf("%w before the signal %q came", ErrWaitTimeout, signal)
-			}
-			return fmt.Errorf("%w before all children ended", ErrWaitTimeout)
-		}
-		if response.Children.GetUnfinished() == 0 {
-			f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
-		}
-		value = encoded{response.Value, response.Encoding}
-		return nil
-	})
-	return value, err
-}
-
-// RunStep calls work, and remembers its result as JSON. When the handler starts again after a wait, a failure or a
-// replay, RunStep returns that result instead. As with [Dedup], work that was interrupted or has failed is called again.
-//
-// Each step of a handler needs its own name. Spawns and waits are refused during a step.
-func RunStep[T any](ctx context.Context, e *Execution, name string, work func() (T, error)) (result T, err error) {
-	if name == "" || utf8.RuneCountInString(name) > maxStepName {
-		return result, Permanent(invalid("name", "must have 1 to %d characters", maxStepName))
-	}
-	claim := &pb.ClaimRequest{Key: e.IdempotencyKey() + "/step/" + name, KeepWhileUnfinished: true}
-	err = e.inFlow(call{stepCall, name}, func(*flow) error {
-		stored, err := dedup(ctx, e, claim, func() ([]byte, error) {
-			value, err := work()
-			if err != nil {
-				return nil, err
-			}
-			// Behind a pointer, a string or a []byte is JSON too.
-			stored, err := encodeResult(&value)
-			return stored.bytes, err
-		})
-		if err == nil {
-			// The first run decodes the value too, so that it sees what later runs will see.
-			result, err = decodeStored[T](encoded{stored, asJSONBytes}, "step", name)
-		}
-		return err
-	})
-	return result, err
+	return nil
 }
 
 // decodeStored decodes a value that is the same for every attempt, so its error is permanent.

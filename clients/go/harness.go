@@ -5,8 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,7 +22,8 @@ const defaultMaxAttempts = 3
 
 // A Harness runs a worker's handlers in a test, without a cluster. Each call of [Task.Test] is one attempt, with the
 // real encoding, middleware and error hook. After an error, the next call is the next attempt of the same execution,
-// whatever the retry policy says. After a success or a permanent error, it begins a new execution.
+// whatever the retry policy says. After a success or a permanent error, it begins a new execution. Each execution has a
+// journal for its steps and patches. To test a deployment, replace Worker between two attempts.
 //
 // Dedup keys last as long as the harness. [Execution.Client] records the jobs that a handler creates without checking
 // or running them, and refuses other calls. Attempts must not overlap, but the methods may be called during one.
@@ -42,6 +45,7 @@ type Harness struct {
 	results   []encoded
 	completed map[dedupKey][]byte
 	created   []*pb.Job
+	journal   harnessJournal
 }
 
 type dedupKey struct{ namespace, name string }
@@ -97,6 +101,13 @@ func (h *Harness) Created() []*pb.Job {
 	return slices.Clone(h.created)
 }
 
+// Journal returns the steps and patches of the latest execution, with their outcomes.
+func (h *Harness) Journal() []*pb.JournalEntry {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return proto.CloneOf(&pb.GetJournalResponse{Entries: h.journal.entries}).Entries
+}
+
 func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
 	worker, err := h.Worker.complete()
 	if err != nil {
@@ -106,7 +117,7 @@ func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
 	if function == nil {
 		return encoded{}, invalid("Worker", "has no handler %q: call Handle first", job.Handler)
 	}
-	e, err := h.nextAttempt(job)
+	e, err := h.nextAttempt(job, worker.Logger)
 	if err != nil {
 		return encoded{}, err
 	}
@@ -136,7 +147,7 @@ func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
 	return result, err
 }
 
-func (h *Harness) nextAttempt(job *pb.Job) (*Execution, error) {
+func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.draining = cmp.Or(h.draining, make(chan struct{}))
@@ -154,12 +165,18 @@ func (h *Harness) nextAttempt(job *pb.Job) (*Execution, error) {
 		Tenant:       job.Tenant,
 		ContentType:  cmp.Or(job.ContentType, "application/octet-stream"),
 		LastProgress: h.LastProgress,
-		client:       &Client{harness: h},
+		client:       &Client{harness: h, logger: logger, config: Config{tokens: &tokenSource{}}},
 		draining:     h.draining,
+		hasJournal:   true,
 	}
+	var entries []*pb.JournalEntry
 	if h.failure != nil && !h.failure.Permanent && last.Handler == e.Handler {
 		e.ID, e.JobID, e.ScheduledFor = last.ID, last.JobID, last.ScheduledFor
 		e.Attempt, e.LastProgress = last.Attempt, last.LastProgress
+		entries = h.journal.entries
+		if h.journal.resetsAttempts {
+			e.Attempt = 1
+		}
 		if !h.failure.Snooze {
 			e.Attempt++
 		}
@@ -178,7 +195,8 @@ func (h *Harness) nextAttempt(job *pb.Job) (*Execution, error) {
 			Node: step, ExecutionId: uint64(len(h.results)), State: pb.UpstreamState_UPSTREAM_STATE_SUCCEEDED,
 		})
 	}
-	h.latest = e
+	e.hasEntries = len(entries) > 0
+	h.latest, h.journal = e, harnessJournal{entries: entries}
 	return e, nil
 }
 
@@ -188,15 +206,31 @@ func (h *Harness) respond(method string, request, response any) error {
 	defer h.mu.Unlock()
 	var reply proto.Message
 	switch request := proto.Clone(request.(proto.Message)).(type) {
+	case *pb.GetJournalRequest:
+		if request.ExecutionId != h.latest.ID {
+			return needsCluster(method)
+		}
+		reply = &pb.GetJournalResponse{Entries: h.journal.entries}
+	case *pb.AmendJournalRequest:
+		reply = h.journal.amend(request)
 	case *pb.ClaimRequest:
+		if request.Step != nil {
+			h.journal.claim(strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)
+			reply = &pb.ClaimResponse{Claimed: true}
+			break
+		}
 		result, completed := h.completed[dedupKey{request.Namespace, request.Key}]
 		reply = &pb.ClaimResponse{Claimed: !completed, Completed: completed, Result: result}
 	case *pb.CompleteRequest:
+		reply = &pb.CompleteResponse{}
+		if request.Step != nil {
+			h.journal.complete(strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step, request.Result)
+			break
+		}
 		if h.completed == nil {
 			h.completed = map[dedupKey][]byte{}
 		}
 		h.completed[dedupKey{request.Namespace, request.Key}] = request.Result
-		reply = &pb.CompleteResponse{}
 	case *pb.GetResultRequest:
 		if request.ExecutionId == 0 || request.ExecutionId > uint64(len(h.results)) {
 			return needsCluster(method)

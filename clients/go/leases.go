@@ -67,12 +67,13 @@ type lease struct {
 	deadline time.Time
 	// startBy is the uptime after which the lease is released instead of started: never, if a slot was free for it.
 	startBy time.Duration
-	// began, ctx and stop are set when the handler starts.
-	ctx   context.Context
+	// began, stop and Execution.ctx are set when the handler starts.
 	began time.Time
 	stop  context.CancelCauseFunc
 	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
 	ended bool
+	// awaited means that the lease was abandoned, and that the cluster waits for its handler to return (rule W48).
+	awaited bool
 	// cancelled means that a caller has asked for the handler to stop, and interrupted that the grace period is over.
 	// In both cases, the lease stays open for the handler's cleanup.
 	cancelled, interrupted bool
@@ -131,6 +132,8 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			LastProgress: message.Progress[id].GetValue(),
 			client:       s.client,
 			draining:     s.drainBegun,
+			hasJournal:   message.HasJournals,
+			hasEntries:   message.JournalEntries[id] > 0,
 		}}
 		wait := longestWait
 		if timeout := time.Duration(kind.RunTimeoutMs) * time.Millisecond; timeout > 0 {
@@ -267,7 +270,7 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 	switch {
 	case !begun:
 		s.declined[leaseKey{message.Token, message.ExecutionId}] = uptime()
-		if l != nil && s.abandon(l, ErrCancelled) && requested && message.Question == 0 {
+		if l != nil && s.abandon(l, ErrCancelled) && (requested || message.AwaitsStop) && message.Question == 0 {
 			s.release(l.Token, l.ID)
 		}
 	case message.Question != 0:
@@ -279,7 +282,9 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 			s.noteFailure(l, ErrRunTimeout)
 		}
 	case message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED:
-		s.abandon(l, ErrReplaced)
+		if s.abandon(l, ErrReplaced) && message.AwaitsStop {
+			l.awaited = true
+		}
 	default:
 		s.abandon(l, ErrLeaseLost)
 	}

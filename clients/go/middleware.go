@@ -9,14 +9,23 @@ import (
 
 // Middleware runs around a handler, for example to trace or measure it. It calls next to decode the payload and run
 // the handler, and waits for it. The error that it returns decides the attempt's outcome. A panic inside next arrives
-// as an error. [ErrSuspended] is no failure, and cannot be replaced.
+// as an error. [ErrSuspended] is no failure, and cannot be replaced. Neither can another error that ends the run; see
+// [RunStep].
 type Middleware func(ctx context.Context, e *Execution, next func(context.Context) error) error
 
 // handler is a registered function, with its types erased.
 type handler func(ctx context.Context, e *Execution, payload []byte) (encoded, error)
 
-// within returns a handler that runs h inside the middleware, and never panics.
-func (h handler) within(middleware []Middleware) handler {
+// A registration is a handler with its settings.
+type registration struct {
+	function handler
+	strict   bool
+}
+
+// within returns a handler that runs the function inside the middleware, checks the outcome against the journal, and
+// never panics.
+func (r registration) within(middleware []Middleware) handler {
+	h := r.function
 	for _, around := range slices.Backward(middleware) {
 		inner := h
 		h = func(ctx context.Context, e *Execution, payload []byte) (result encoded, err error) {
@@ -27,7 +36,14 @@ func (h handler) within(middleware []Middleware) handler {
 			return result, err
 		}
 	}
-	return h.recovering
+	return func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
+		e.ctx, e.strict = ctx, r.strict
+		result, err := h.recovering(ctx, e, payload)
+		if e.hasEntries || e.hasJournal && e.flow.Load() != nil {
+			err = e.ensureFlow().conclude(err)
+		}
+		return result, err
+	}
 }
 
 func (h handler) recovering(ctx context.Context, e *Execution, payload []byte) (result encoded, err error) {
@@ -35,9 +51,9 @@ func (h handler) recovering(ctx context.Context, e *Execution, payload []byte) (
 		if value := recover(); value != nil {
 			err = panicError(value)
 		}
-		// Neither a handler nor middleware can swallow a wait.
-		if e.isSuspended() {
-			result, err = encoded{}, ErrSuspended
+		// Neither a handler nor middleware can swallow a wait, or another error that ends the run.
+		if ended := e.endedBy(); ended != nil {
+			result, err = encoded{}, ended
 		}
 	}()
 	return h(ctx, e, payload)

@@ -42,6 +42,11 @@ func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Executi
 	Handle(w, t.name, function)
 }
 
+// HandleStrict registers the task's function as a strict handler; see [HandleStrict].
+func (t Task[In, Out]) HandleStrict(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
+	HandleStrict(w, t.name, function)
+}
+
 // Create registers a job; see [Client.Create].
 func (t Task[In, Out]) Create(ctx context.Context, client *Client, payload In, options ...Option) (*pb.Job, error) {
 	return client.Create(ctx, t.name, payload, t.optionsFor(payload, options)...)

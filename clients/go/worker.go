@@ -36,6 +36,8 @@ type Worker struct {
 	// Logger logs failed attempts and lost connections. Default: [slog.Default].
 	Logger *slog.Logger
 
+	registered map[string]registration
+	// handlers is set only in the copy that complete returns.
 	handlers map[string]handler
 	// runs counts the calls of Run in progress. It is accessed atomically; an atomic.Int32 would forbid copying a Worker.
 	runs int32
@@ -50,16 +52,29 @@ type Worker struct {
 //
 // Handle panics if the name is already registered, or if the worker is running.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
+	register(w, name, false, function)
+}
+
+// HandleStrict is like [Handle], and is the better choice for a function with steps, spawns or waits. A run that skips
+// such a call of an earlier run fails with [ErrJournalMismatch], and [Execution.Wait] returns an error for a failed
+// child. With Handle, both only cause a warning. See also [EndEarly] and [Execution.Patched].
+//
+// The steps, spawns and waits of a strict handler need cluster level 5.
+func HandleStrict[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
+	register(w, name, true, function)
+}
+
+func register[In, Out any](w *Worker, name string, strict bool, function func(context.Context, *Execution, In) (Out, error)) {
 	if atomic.LoadInt32(&w.runs) > 0 {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered too late: call Handle before Run", name))
 	}
-	if w.handlers[name] != nil {
+	if _, taken := w.registered[name]; taken {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered twice", name))
 	}
-	if w.handlers == nil {
-		w.handlers = map[string]handler{}
+	if w.registered == nil {
+		w.registered = map[string]registration{}
 	}
-	w.handlers[name] = func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
+	erased := func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
 		input, err := decodePayload[In](payload, e.ContentType)
 		if err != nil {
 			return encoded{}, Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
@@ -70,6 +85,7 @@ func Handle[In, Out any](w *Worker, name string, function func(context.Context, 
 		}
 		return encodeResult(output)
 	}
+	w.registered[name] = registration{erased, strict}
 }
 
 // Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.
@@ -89,13 +105,14 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	defer client.Close()
 	settings.Logger = slog.New(maskingHandler{settings.Logger.Handler(), client.config.tokens})
+	client.logger = settings.Logger
 	return newSession(ctx, settings, client).serve(ctx)
 }
 
 // complete checks the settings, and returns a copy with the defaults, and with the middleware around each handler.
 func (w *Worker) complete() (Worker, error) {
 	switch {
-	case w == nil || len(w.handlers) == 0:
+	case w == nil || len(w.registered) == 0:
 		return Worker{}, invalid("handlers", "call Handle before Run")
 	case w.Concurrency < 0:
 		return Worker{}, invalid("Concurrency", "must not be negative")
@@ -110,8 +127,8 @@ func (w *Worker) complete() (Worker, error) {
 	if len(queues) == 0 {
 		queues = []string{"default"}
 	}
-	for name, function := range w.handlers {
-		handlers[name] = function.within(w.Middleware)
+	for name, registered := range w.registered {
+		handlers[name] = registered.within(w.Middleware)
 	}
 	return Worker{
 		Queues:      queues,

@@ -1,0 +1,70 @@
+package raftsched
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "raftsched/raftschedv1"
+)
+
+// harnessJournal keeps the steps and patches of a harness's current execution, as a node would.
+type harnessJournal struct {
+	entries []*pb.JournalEntry
+	// The other fields describe the latest attempt. failed lists the steps that have failed since its last claim.
+	failed                    []*pb.JournalEntry
+	hasWarned, resetsAttempts bool
+}
+
+// entry returns a call's entry, and appends it if it is new.
+func (j *harnessJournal) entry(id callID) *pb.JournalEntry {
+	for _, entry := range slices.Backward(j.entries) {
+		if idOf(entry) == id {
+			return entry
+		}
+	}
+	entry := &pb.JournalEntry{
+		Position: uint32(len(j.entries)), Type: id.entryType, Name: id.name, Repeat: id.repeat, StartTime: timestamppb.Now(),
+	}
+	j.entries = append(j.entries, entry)
+	return entry
+}
+
+func (j *harnessJournal) step(name string, call *pb.StepCall) *pb.JournalEntry {
+	entry := j.entry(callID{entryType: stepEntry, name: name, repeat: call.Repeat})
+	entry.Concurrent, entry.Error = call.Concurrent, call.Error
+	return entry
+}
+
+func (j *harnessJournal) claim(name string, call *pb.StepCall) {
+	for _, entry := range j.failed {
+		entry.Handled = true
+	}
+	entry := j.step(name, call)
+	entry.Outcome, entry.EndTime, j.failed = entryPending, nil, nil
+}
+
+func (j *harnessJournal) complete(name string, call *pb.StepCall, result []byte) {
+	entry := j.step(name, call)
+	entry.EndTime = timestamppb.Now()
+	switch {
+	case call.ResultLost:
+		entry.Outcome = entryResultLost
+	case call.Error != nil:
+		entry.Outcome, j.failed = entryFailed, append(j.failed, entry)
+	default:
+		entry.Outcome, entry.Value, entry.Encoding = entryDone, result, asJSONBytes
+		j.resetsAttempts = j.resetsAttempts || !j.hasWarned
+	}
+}
+
+func (j *harnessJournal) amend(request *pb.AmendJournalRequest) *pb.AmendJournalResponse {
+	j.hasWarned = j.hasWarned || request.Warning != ""
+	for _, entry := range j.entries {
+		entry.Handled = entry.Handled && !slices.Contains(request.UnhandledSteps, entry.Name)
+	}
+	if request.Patch != "" {
+		j.entry(callID{entryType: patchEntry, name: request.Patch}).Outcome = entryDone
+	}
+	return &pb.AmendJournalResponse{Patched: request.Patch != ""}
+}

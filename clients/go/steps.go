@@ -1,0 +1,227 @@
+package raftsched
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"runtime"
+
+	pb "raftsched/raftschedv1"
+)
+
+const jsonNull = "null"
+
+// RunStep calls work, and remembers its result as JSON. When the handler starts again after a wait, a failure or a
+// replay, RunStep returns that result instead. Work that was interrupted is called again.
+//
+// Work that has failed is called again too, unless the handler went on to another step, spawn, wait or cancel. Later
+// runs then get the error as a [*StepError]. A strict handler gets that form in the first run too.
+//
+// Each step of a handler needs its own name. Spawns and waits are refused during a step. No step begins after a stop,
+// or while the worker drains. RunStep then ends the run, as it does if the step's outcome cannot be stored: further
+// calls return the same error, and the worker reports it whatever the handler returns.
+func RunStep[T any](ctx context.Context, e *Execution, name string, work func() (T, error)) (result T, err error) {
+	if err := checkEntryName(name); err != nil {
+		return result, err
+	}
+	err = e.inFlow(callID{entryType: stepEntry, name: name}, func(c *call) error {
+		stored, err := c.step(ctx, func() (any, error) {
+			value, err := work()
+			// Behind a pointer, a string or a []byte is JSON too.
+			return &value, err
+		})
+		if err != nil {
+			return err
+		}
+		if c.id.repeat > 0 {
+			c.locked(func() { c.failures.add(callOutcome{step: name}) })
+		}
+		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
+			return nil
+		}
+		// The first run decodes the value too, so that it sees what later runs will see.
+		if result, err = decodeStored[T](encoded{stored, asJSONBytes}, "step", name); err != nil {
+			return c.end(err)
+		}
+		return nil
+	})
+	return result, err
+}
+
+// step returns the step's result as JSON.
+func (c *call) step(ctx context.Context, work func() (any, error)) ([]byte, error) {
+	if isSettled(c.entry) {
+		return c.recall()
+	}
+	e := c.e
+	release, err := c.admitStep()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if ctx.Err() == context.Canceled {
+		// The handler has given the step up, perhaps for another step's error. A claim would flag that error as handled.
+		return nil, ctx.Err()
+	}
+	// The handler's own deadline must fail the step, and not its claim.
+	claim, err := pb.NewDedupServiceClient(e.client).Claim(e.ctx, &pb.ClaimRequest{
+		Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, ExecutionId: e.ID, KeepWhileUnfinished: true,
+		Step: c.stepCall(nil, false),
+	})
+	if err := cmp.Or(e.stoppedBy(), permanentIfRefused(err)); err != nil {
+		return nil, c.end(err)
+	}
+	c.locked(func() { c.journal.confirm(c.id) })
+	switch {
+	case claim.Completed:
+		return claim.Result, nil
+	case !claim.Claimed:
+		return nil, c.end(fmt.Errorf("%w %q", ErrKeyBusy, c.stepKey()))
+	case ctx.Err() != nil:
+		return nil, c.fail(ctx.Err(), false)
+	}
+	value, err := c.perform(work)
+	if err != nil {
+		return nil, c.fail(err, false)
+	}
+	stored, err := encodeResult(value)
+	if err != nil {
+		record := recordError(err, false, e.client.config.tokens)
+		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
+	}
+	return stored.bytes, c.complete(stored.bytes, c.stepCall(nil, false))
+}
+
+// recall answers a step from its settled entry.
+func (c *call) recall() ([]byte, error) {
+	if c.entry.Outcome == entryDone {
+		return c.entry.Value, nil
+	}
+	err := rebuildError(c.id.name, c.entry.Error)
+	if c.entry.Outcome == entryResultLost {
+		return nil, c.end(c.resultLost(err))
+	}
+	c.noteStepError(err)
+	if err.details.Panicked {
+		panic(err)
+	}
+	return nil, err
+}
+
+// perform calls a step's function. It records a panic, since the handler may recover and go on.
+func (c *call) perform(work func() (any, error)) (any, error) {
+	defer func() {
+		if value := recover(); value != nil {
+			// If the panic cannot be recorded, that error ends the run.
+			_ = c.fail(panicError(value), true)
+			panic(value)
+		}
+	}()
+	return work()
+}
+
+// fail records a step's error, and returns the error for the handler.
+func (c *call) fail(err error, panicked bool) error {
+	e, tokens := c.e, c.e.client.config.tokens
+	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || failureOf(err, tokens).Snooze {
+		return err
+	}
+	record := recordError(err, panicked, tokens)
+	if err := c.complete(nil, c.stepCall(record, false)); err != nil {
+		return err
+	}
+	if e.strict {
+		rebuilt := rebuildError(c.id.name, record)
+		rebuilt.original, err = err, rebuilt
+	}
+	c.noteStepError(err)
+	return err
+}
+
+func (c *call) noteStepError(err error) {
+	outcome := callOutcome{step: c.id.name, err: err, concurrent: c.isConcurrent(), remembered: isSettled(c.entry)}
+	c.locked(func() {
+		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
+		c.failures.add(outcome)
+	})
+}
+
+// complete stores a step's outcome, even if the handler was stopped. An error ends the run.
+func (c *call) complete(result []byte, step *pb.StepCall) error {
+	e := c.e
+	request := &pb.CompleteRequest{Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, Result: result, Step: step}
+	if _, err := pb.NewDedupServiceClient(e.client).Complete(context.WithoutCancel(e.ctx), request); err != nil {
+		return c.end(err)
+	}
+	return nil
+}
+
+func (c *call) resultLost(why error) error {
+	return Permanent(fmt.Errorf("%s has taken effect, and a replay continues without its result: %w", c.id, why))
+}
+
+func (c *call) stepKey() string { return c.e.stepKeyPrefix() + c.id.name }
+
+func (e *Execution) stepKeyPrefix() string { return e.IdempotencyKey() + "/step/" }
+
+func (c *call) stepCall(failure *pb.StepError, resultLost bool) *pb.StepCall {
+	if !c.e.hasJournal {
+		return nil
+	}
+	return &pb.StepCall{
+		ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent(), Error: failure, ResultLost: resultLost,
+	}
+}
+
+// admitStep applies J5: it either ends the run, or counts a step as working until release is called.
+//
+// Go cannot tell which step has started a goroutine. So a draining worker admits all steps for as long as a step from
+// before the drain is working, and afterwards only those that a step calls on its own goroutine.
+func (f *flow) admitStep() (release func(), err error) {
+	if cause := f.e.stoppedBy(); cause != nil {
+		return nil, f.end(cause)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	beforeDrain := 0
+	select {
+	case <-f.e.draining:
+		if f.workingBeforeDrain == 0 && !isInsideStep() {
+			f.handOver()
+		}
+	default:
+		beforeDrain = 1
+	}
+	if f.ended != nil {
+		return nil, f.ended
+	}
+	f.working++
+	f.workingBeforeDrain += beforeDrain
+	return func() {
+		f.locked(func() { f.working--; f.workingBeforeDrain -= beforeDrain })
+		f.stepEnded.Broadcast()
+	}, nil
+}
+
+// handOver ends the run once no step is working, since an earlier error could make the handler cancel those steps. The
+// caller holds the lock.
+func (f *flow) handOver() {
+	stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.stepEnded.Broadcast) })
+	defer stop()
+	for f.working > 0 && f.e.ctx.Err() == nil {
+		f.stepEnded.Wait()
+	}
+	f.ended = cmp.Or(f.ended, errReleased)
+}
+
+// isInsideStep reports whether a step's function is on this goroutine's stack.
+func isInsideStep() bool {
+	perform := runtime.FuncForPC(reflect.ValueOf((*call).perform).Pointer()).Name()
+	callers := make([]uintptr, 1024)
+	for frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)]); ; {
+		if frame, more := frames.Next(); frame.Function == perform || !more {
+			return frame.Function == perform
+		}
+	}
+}

@@ -1,0 +1,124 @@
+package raftsched
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"reflect"
+	"slices"
+
+	pb "raftsched/raftschedv1"
+)
+
+const maxUnhandled = 1000
+
+// runFailures remembers the failures that a run has got, to decide which of them its handler has not handled. These
+// are the rules J9 and J10 of docs/journal-protocol.md. No item of its slices is ever overwritten, so a copy can be read
+// without the flow's lock.
+type runFailures struct {
+	// calls counts the run's steps, spawns, waits and cancels, including those that the journal has answered.
+	calls int
+	// outcomes lists the errors that the handler has got, and the later successes of failed steps.
+	outcomes []callOutcome
+	// lastWait is the value of calls at the last wait, and lastFailed lists that wait's failed spawns.
+	lastWait   int
+	lastFailed []uint32
+	// ignored lists the failed spawns about which a handler that is not strict has not asked.
+	ignored []uint32
+}
+
+// A callOutcome belongs to a step, to a spawn, or with neither to a wait that has timed out.
+type callOutcome struct {
+	step  string
+	spawn uint32
+	err   error
+	// remembered means that a step's error has come from the journal.
+	concurrent, remembered bool
+	// calls is runFailures.calls at the time of the outcome.
+	calls int
+}
+
+func (r *runFailures) add(outcome callOutcome) {
+	outcome.calls = r.calls
+	r.outcomes = append(r.outcomes, outcome)
+}
+
+// notice notes that the handler has asked about a spawn's children, or has cancelled them.
+func (r *runFailures) notice(spawn uint32) {
+	if slices.Contains(r.ignored, spawn) {
+		r.ignored = slices.DeleteFunc(slices.Clone(r.ignored), func(other uint32) bool { return other == spawn })
+	}
+}
+
+// unhandled returns the requests to send before the handler's own error is reported.
+func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJournalRequest) {
+	sources := map[int]bool{}
+	r.findSources(err, sources)
+	steps, spawns := map[string]bool{}, slices.Clone(r.ignored)
+	namesRecent := !strict && len(sources) == 0
+	if namesRecent {
+		spawns = append(spawns, r.lastFailed...)
+	}
+	groupFailed := false
+	for i, outcome := range r.outcomes {
+		hasGoneOn := outcome.calls < r.calls
+		groupFailed = groupFailed || sources[i] && outcome.concurrent
+		switch {
+		case outcome.step == "":
+			if outcome.spawn != 0 && sources[i] && !(strict && hasGoneOn) {
+				spawns = append(spawns, outcome.spawn)
+			}
+		case outcome.err == nil:
+			// To repeat the step's failed call would repeat the effect of this one.
+			delete(steps, outcome.step)
+		case !hasGoneOn && !outcome.remembered && !outcome.concurrent:
+			// The cluster has not flagged this failure as handled.
+		case sources[i] && (!strict || outcome.concurrent),
+			namesRecent && outcome.calls > r.lastWait,
+			// An errgroup cancels its other steps at the first error, and returns only that error.
+			groupFailed && outcome.concurrent && errors.Is(outcome.err, context.Canceled):
+			steps[outcome.step] = true
+		}
+	}
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(steps)), maxUnhandled) {
+		requests = append(requests, &pb.AmendJournalRequest{UnhandledSteps: some})
+	}
+	slices.Sort(spawns)
+	for some := range slices.Chunk(slices.Compact(spawns), maxUnhandled) {
+		requests = append(requests, &pb.AmendJournalRequest{UnhandledSpawns: some})
+	}
+	return requests
+}
+
+// findSources adds the indexes of the outcomes from which an error comes. Several steps may have returned the same
+// sentinel. It then stands for the latest of them, or for the latest series of concurrent ones.
+func (r *runFailures) findSources(err error, sources map[int]bool) {
+	found := false
+	for i, outcome := range slices.Backward(r.outcomes) {
+		if !sources[i] && isSameError(err, outcome.err) {
+			if outcome.concurrent || !found {
+				sources[i], found = true, true
+			}
+			if !outcome.concurrent {
+				break
+			}
+		}
+	}
+	if step, ok := err.(*StepError); ok && step != nil && step.original != nil {
+		r.findSources(step.original, sources)
+	}
+	for _, inner := range wrappedBy(err) {
+		r.findSources(inner, sources)
+	}
+}
+
+// isSameError is ==, except that it is false for nil, and does not panic for errors such as slices.
+func isSameError(a, b error) bool {
+	if a == nil || reflect.TypeOf(a) != reflect.TypeOf(b) {
+		return false
+	}
+	if reflect.ValueOf(a).Comparable() {
+		return a == b
+	}
+	return reflect.DeepEqual(a, b)
+}
