@@ -225,6 +225,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},
         "spawn_children": _spawn(block.executions[0], block.token, "new"),
         "cancel_children": {"spawn": 1},
+        "amend_journal": {"execution_id": block.executions[0], "unhandled_spawns": [1], "patch": "new"},
         "signal_job": {"signal": "text"},
         "create_bulk_action": {"action": _BULK_ACTION},
     }

@@ -267,7 +267,7 @@ def test_ending_a_workflow_cancels_the_children_of_its_steps(
     assert remains.check(node.machine, deletes=False) == {}
 
 
-def test_a_replay_keeps_successes_replays_dead_letters_at_every_depth_and_forgets_timeouts(node: Node) -> None:
+def test_a_replay_keeps_successes_and_handled_timeouts_and_replays_dead_letters_at_every_depth(node: Node) -> None:
     root = Parent(node)
     root.spawn(7, last=False)
     root.spawn(1, offset=7, due_ms=START_MS + 1)
@@ -285,14 +285,16 @@ def test_a_replay_keeps_successes_replays_dead_letters_at_every_depth_and_forget
     root.lease()
     assert root.spawn(1).count == 8
     assert counts(root) == (8, 0, 7, 1)
-    root.suspend()
+    assert root.check() == child_pb2.WAIT_OUTCOME_TIMED_OUT
+    root.suspend(repeat=1)
     finish_walks(node)
     next_child(root).finish()
     assert root.state == ExecutionState.SNOOZED
     child.run_children(1)
     expire(node)
     root.lease()
-    assert (root.check(), counts(root), len(root.children())) == (child_pb2.WAIT_OUTCOME_DONE, (8, 0, 8, 0), 8)
+    assert root.check(repeat=1) == child_pb2.WAIT_OUTCOME_DONE
+    assert (counts(root), len(root.children())) == ((8, 0, 8, 0), 8)
     assert remains.check(node.machine, deletes=True) == {}
 
 

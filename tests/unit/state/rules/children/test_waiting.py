@@ -79,8 +79,9 @@ def test_a_timeout_counts_from_the_first_check_and_is_remembered(node: Node) -> 
     assert parent.check(repeat=1) == WAIT_OUTCOME_DONE
 
 
-def test_odd_waits_and_too_many_timeouts_are_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "TIMED_OUT_WAITS_MAX", 1)
+@pytest.mark.parametrize(("node_level", "limit"), [(4, "TIMED_OUT_WAITS_MAX"), (5, "JOURNAL_MAX_ENTRIES")])
+def test_odd_waits_and_too_many_are_refused(node: Node, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(limits, limit, 1)
     parent = Parent(node)
     assert parent.check(signal="a", timeout_ms=0) == WAIT_OUTCOME_TIMED_OUT
     node.refused(InvalidField, parent.wait(signal="b", timeout_ms=0))

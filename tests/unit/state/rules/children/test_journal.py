@@ -1,0 +1,306 @@
+"""The journal makes an outcome final once the handler has gone past it, over retries, replays and the upgrade."""
+
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForbids, KeyNotOwned
+from raftsched.model.limits import DAY_MS
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.children import counts_of
+from raftsched.state.queries.journal import list_entries
+from raftsched.state.results import Done, JobChanged, JournalAmended, KeyClaimed, Replayed, WaitChecked
+from raftsched.store import keys
+from raftsched.v1 import child_pb2
+from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND, WAIT_OUTCOME_TIMED_OUT
+from tests.unit.state.support import remains
+from tests.unit.state.support.machines import Node
+from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.updates import update
+
+DECLINED = {"message": "declined", "error_class": "CardError"}
+from_level_4 = pytest.mark.parametrize("node_level", [levels.LEVEL_4])
+
+
+class Flow(Parent):
+    """A parent that also runs steps. With `is_old`, it sends them as a worker of 0.4.0 does."""
+
+    is_old = False
+
+    def claim(self, name: str, **call: Any) -> command_pb2.ClaimKey:
+        fields = self._step_fields(name, call)
+        return command_pb2.ClaimKey(**fields, execution=self.id, keep_ms=DAY_MS, keep_while_unfinished=True)
+
+    def completion(self, name: str, **call: Any) -> command_pb2.CompleteKey:
+        return command_pb2.CompleteKey(**self._step_fields(name, call), result=b"%d" % self.token)
+
+    def _step_fields(self, name: str, call: dict[str, Any]) -> dict[str, Any]:
+        key = f"{self.job}@{self.node.execution(self.id).scheduled_for_ms}/step/{name}"
+        step = None if self.is_old else {"execution_id": self.id, **call}
+        return {"namespace": "default", "key": key, "token": self.token, "step": step}
+
+    def step(self, name: str, repeat: int = 0, **outcome: Any) -> bool:
+        """Returns whether the step has run."""
+        if claimed := self.node.want(KeyClaimed, self.claim(name, repeat=repeat)).claimed:
+            self.node.want(Done, self.completion(name, repeat=repeat, **outcome))
+        return claimed
+
+    def amend(self, **fields: Any) -> bool:
+        request = child_pb2.AmendJournalRequest(execution_id=self.id, token=self.token, **fields)
+        return self.node.want(JournalAmended, request).patched
+
+    def retry(self) -> None:
+        self.node.fail(self.token, [self.id])
+        self.node.advance(3_000)
+        self.node.renew(self.session)
+        self.lease()
+
+    def die(self) -> None:
+        self.node.fail(self.token, [self.id], permanent=True)
+
+    def replay(self, *, afresh: bool = False) -> None:
+        self.node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.id), afresh=afresh))
+        self.lease()
+
+    def signal(self, name: str) -> None:
+        self.node.do(command_pb2.SignalJob(execution=self.id, signal=name, value=name.encode()))
+
+    def entries(self) -> list[child_pb2.JournalEntry]:
+        return list_entries(self.node.machine.view(), self.id, limit=100).entries
+
+    def outcomes(self) -> str:
+        names = {number: name.split("_", 2)[2] for name, number in child_pb2.JournalOutcome.items()}
+        return " ".join("handled" if one.handled else names[one.outcome] for one in self.entries())
+
+    def unfinished(self) -> int:
+        return counts_of(self.node.machine.view(), self.id).unfinished
+
+    def see_a_child_fail(self, **fields: Any) -> command_pb2.ReplayDeadLetters:
+        """Returns the command that replays the child."""
+        self.spawn(1)
+        self.run_children(1, fail=True)
+        self.check(through_spawn=1, **fields)
+        return command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.children()[0].execution_id))
+
+
+def upgrade(node: Node) -> None:
+    node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_5, release="0.5.0"))
+
+
+def test_a_failed_step_runs_again_unless_its_run_has_begun_another_call(node: Node) -> None:
+    flow = Flow(node)
+    flow.step("card", error=DECLINED)
+    flow.retry()
+    assert flow.step("card", error=DECLINED)
+    assert flow.outcomes() == "FAILED"
+    node.do(flow.claim("invoice"))
+    assert flow.outcomes() == "handled PENDING"
+    flow.amend(unhandled_steps=["card"])
+    assert flow.outcomes() == "FAILED PENDING"
+
+
+def test_late_copies_of_a_step_that_is_called_again_change_nothing(node: Node) -> None:
+    flow = Flow(node)
+    sent = []
+    for command in (flow.claim("a"), flow.completion("a", error=DECLINED), flow.claim("a", repeat=1)):
+        node.do(command)
+        sent.append(command)
+        before = flow.entries()
+        node.batch(*sent)
+        assert flow.entries() == before
+    assert flow.outcomes() == "handled PENDING"
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_result_counts_after_its_lease_unless_another_run_has_the_step(node: Node, is_old: bool) -> None:
+    flow = Flow(node)
+    flow.is_old = is_old
+    node.batch(flow.claim("a"), flow.claim("b"))
+    first, second = flow.completion("a"), flow.completion("b")
+    flow.lose_lease()
+    node.want(Done, first)
+    assert node.want(KeyClaimed, flow.claim("a")).result == first.result
+    assert flow.step("b")
+    node.refused(KeyNotOwned, second)
+    flow.finish()
+    assert not node.table("dedup")
+    assert remains.check(node.machine, deletes=False) == {}
+
+
+def test_a_step_is_refused_after_a_cancel_with_a_huge_error_and_from_another_namespace(node: Node) -> None:
+    flow = Flow(node)
+    node.do(flow.claim("a"))
+    node.refused(InvalidField, flow.completion("a", error={"details": bytes(20_000)}))
+    foreign = flow.completion("a")
+    foreign.namespace = "other"
+    node.refused(KeyNotOwned, foreign)
+    node.do(command_pb2.CancelExecution(execution=flow.id, begun_token=flow.token))
+    node.want(Done, flow.completion("a"))
+    node.refused(JobStateForbids, flow.claim("b"))
+
+
+def test_a_lost_result_is_never_computed_again_and_a_replay_goes_on_without_it(node: Node) -> None:
+    flow = Flow(node)
+    flow.step("mail", error={"message": "too large"}, result_lost=True)
+    flow.lose_lease()
+    assert not flow.step("mail")
+    flow.die()
+    flow.replay()
+    assert node.want(KeyClaimed, flow.claim("mail")).result == b"null"
+
+
+def test_each_stage_has_all_attempts_unless_the_run_has_left_its_journal(node: Node) -> None:
+    flow = Flow(node)
+    for progress in (lambda: flow.step("a"), lambda: flow.spawn(0), flow.check):
+        flow.retry()
+        progress()
+        assert node.execution(flow.id).failures == 0
+        flow.retry()
+        progress()
+        assert node.execution(flow.id).failures == 1
+    flow.amend(warning="left")
+    flow.step("random name")
+    assert node.execution(flow.id).failures == 1
+
+
+@pytest.mark.parametrize("is_handled", [False, True])
+def test_a_replay_reopens_only_an_unhandled_timeout_and_a_retry_none(node: Node, is_handled: bool) -> None:
+    flow = Flow(node)
+    flow.check(signal="paid", timeout_ms=0)
+    flow.retry()
+    assert flow.check(signal="paid", timeout_ms=100) == WAIT_OUTCOME_TIMED_OUT
+    if is_handled:
+        flow.step("release")
+    flow.die()
+    flow.replay()
+    assert flow.check(signal="paid", timeout_ms=100) == (WAIT_OUTCOME_TIMED_OUT if is_handled else WAIT_OUTCOME_SUSPEND)
+
+
+def test_a_handler_that_snoozes_after_a_timeout_sees_a_later_signal(node: Node) -> None:
+    flow = Flow(node)
+    for timeout_ms in (0, 100):
+        assert flow.check(signal="paid", timeout_ms=timeout_ms) == WAIT_OUTCOME_TIMED_OUT
+        flow.snooze()
+        node.advance(1)
+        flow.lease()
+    flow.signal("paid")
+    assert flow.check(signal="paid") == WAIT_OUTCOME_DONE
+
+
+def test_a_wait_keeps_its_deadline_when_new_code_waits_before_it(node: Node) -> None:
+    flow = Flow(node)
+    for name, timeout_ms in (("paid", 1_000), ("added", 10)):
+        flow.suspend(signal=name, timeout_ms=timeout_ms)
+        node.advance(timeout_ms)
+        flow.lease()
+    assert flow.check(signal="paid", timeout_ms=1_000) == WAIT_OUTCOME_TIMED_OUT
+
+
+def test_a_wait_for_several_signals_gets_the_one_that_came_first(node: Node) -> None:
+    flow, names = Flow(node), {"signal": "paid", "other_signals": ["ü", "cancelled"]}
+    flow.suspend(**names)
+    flow.signal("cancelled")
+    assert flow.state == ExecutionState.PENDING
+    flow.signal("paid")
+    flow.lease()
+    checked = node.want(WaitChecked, flow.wait(**names))
+    assert (checked.entry.signal, checked.value) == ("cancelled", b"cancelled")
+    node.refused(InvalidField, flow.wait(other_signals=["alone"]))
+
+
+@pytest.mark.parametrize(
+    ("strict", "goes_on", "unhandled", "replayed"),
+    [(True, False, [], 1), (True, True, [], 0), (False, True, [], 0), (False, True, [1], 1), (None, True, [], 1)],
+)
+def test_a_replay_leaves_out_a_handled_child(
+    node: Node, strict: bool | None, goes_on: bool, unhandled: list[int], replayed: int
+) -> None:
+    flow = Flow(node)
+    flow.see_a_child_fail(strict=strict)
+    if goes_on:
+        flow.step("fallback")
+    flow.amend(unhandled_spawns=unhandled)
+    flow.die()
+    flow.replay()
+    assert flow.unfinished() == replayed
+    assert flow.check(through_spawn=1, strict=strict) == (WAIT_OUTCOME_SUSPEND if replayed else WAIT_OUTCOME_DONE)
+
+
+def test_a_replay_tells_a_handled_child_from_its_sibling_that_failed_later(node: Node) -> None:
+    flow = Flow(node)
+    flow.spawn(2)
+    for fail_fast in (True, False):
+        flow.run_children(1, fail=True)
+        flow.check(through_spawn=1, fail_fast=fail_fast, strict=True)
+    flow.die()
+    flow.replay()
+    flow.run_children(1)
+    flow.check(through_spawn=1, strict=True)
+    assert flow.outcomes() == "DONE handled DONE"
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_handled_child_is_replayed_by_itself_only_if_its_parent_is_not_strict(node: Node, strict: bool) -> None:
+    flow = Flow(node)
+    replay = flow.see_a_child_fail(strict=strict)
+    flow.step("fallback")
+    if strict:
+        node.refused(IllegalTransition, replay)
+    else:
+        node.want(Replayed, replay)
+        flow.retry()
+        assert flow.check(through_spawn=1, strict=strict) == WAIT_OUTCOME_SUSPEND
+
+
+def test_only_a_small_spawn_has_its_results_in_the_journal(node: Node) -> None:
+    flow = Flow(node)
+    flow.spawn(2, "small")
+    flow.spawn(33, "large")
+    flow.run_children(35)
+    flow.check(through_spawn=2)
+    small, large, _ = flow.entries()
+    assert (small.results, large.results) == (flow.children(spawn=1, with_results=True), [])
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
+@pytest.mark.parametrize(
+    ("payload", "afresh", "is_new"), [(b"17", False, False), (b"17", True, True), (b"71", False, True)]
+)
+def test_a_changed_payload_or_the_option_starts_afresh(node: Node, payload: bytes, afresh: bool, is_new: bool) -> None:
+    flow = Flow(node, payloads=[b"17"], every_ms=DAY_MS)
+    flow.step("fetch")
+    flow.spawn(1)
+    flow.signal("paid")
+    flow.die()
+    upgrade(node)
+    node.want(JobChanged, update(node, flow.job, payload=payload))
+    dead_letter = flow.id
+    flow.replay(afresh=afresh)
+    assert counts_of(node.machine.view(), dead_letter).failed == is_new
+    assert (flow.step("fetch"), flow.spawn(2).count) == (is_new, 1 + is_new)
+    assert flow.check(signal="paid") == WAIT_OUTCOME_DONE
+    assert remains.check(node.machine, deletes=afresh) == {}
+
+
+@from_level_4
+@pytest.mark.parametrize("upgrades_during_the_run", [False, True])
+def test_a_parent_from_level_4_continues_with_its_records(node: Node, upgrades_during_the_run: bool) -> None:
+    flow = Flow(node)
+    flow.step("reserve")
+    if upgrades_during_the_run:
+        upgrade(node)
+    flow.spawn(1)
+    flow.check(signal="early", timeout_ms=0)
+    flow.suspend(signal="paid", timeout_ms=1_000)
+    upgrade(node)
+    assert not flow.entries()
+    flow.signal("early")
+    node.advance(1_000)
+    flow.lease()
+    assert not flow.amend(patch="new")
+    assert (flow.step("reserve"), flow.spawn(5).count) == (False, 1)
+    assert flow.check(signal="early") == flow.check(signal="paid", timeout_ms=1_000) == WAIT_OUTCOME_TIMED_OUT
+    assert flow.outcomes() == "DONE DONE handled TIMED_OUT"
+    assert Flow(node).amend(patch="new")
