@@ -706,9 +706,12 @@ type ListChildrenRequest struct {
 	// Sets Child.result. A page then ends after about 1 MiB.
 	WithResults bool `protobuf:"varint,4,opt,name=with_results,json=withResults,proto3" json:"with_results,omitempty"`
 	// 1–1,000; 100 when 0.
-	PageSize      uint32       `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string       `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Read          *ReadOptions `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	PageSize  uint32       `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string       `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read      *ReadOptions `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	// Returns a single page that summarizes `spawn`, and prefers its failed and unfinished children. The search for them
+	// is bounded, so it may miss some in a large spawn. Excludes failed_only and page_token. Since 0.5.0.
+	Sample        bool `protobuf:"varint,8,opt,name=sample,proto3" json:"sample,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -790,6 +793,13 @@ func (x *ListChildrenRequest) GetRead() *ReadOptions {
 		return x.Read
 	}
 	return nil
+}
+
+func (x *ListChildrenRequest) GetSample() bool {
+	if x != nil {
+		return x.Sample
+	}
+	return false
 }
 
 type ListChildrenResponse struct {
@@ -880,11 +890,13 @@ type Child struct {
 	ErrorClass string `protobuf:"bytes,10,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The child's own children; unset if it has spawned none.
 	Children *ChildCounts `protobuf:"bytes,11,opt,name=children,proto3" json:"children,omitempty"`
-	// When the newest execution was created, and when it ended. Since 0.5.0.
+	// When the newest execution was created, and when it ended. Set only in a sample. Since 0.5.0.
 	FireTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=fire_time,json=fireTime,proto3" json:"fire_time,omitempty"`
 	EndTime  *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	// For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it. Since 0.5.0.
-	Handled       bool `protobuf:"varint,14,opt,name=handled,proto3" json:"handled,omitempty"`
+	Handled bool `protobuf:"varint,14,opt,name=handled,proto3" json:"handled,omitempty"`
+	// The newest execution's journal, if it has one. Set only in a sample. Since 0.5.0.
+	Journal       *JournalSummary `protobuf:"bytes,15,opt,name=journal,proto3" json:"journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,6 +1027,13 @@ func (x *Child) GetHandled() bool {
 		return x.Handled
 	}
 	return false
+}
+
+func (x *Child) GetJournal() *JournalSummary {
+	if x != nil {
+		return x.Journal
+	}
+	return nil
 }
 
 type SignalJobRequest struct {
@@ -1883,7 +1902,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
 	"\x05spawn\x18\x03 \x01(\rR\x05spawn\".\n" +
 	"\x16CancelChildrenResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\xfd\x01\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\x95\x02\n" +
 	"\x13ListChildrenRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05spawn\x18\x02 \x01(\rR\x05spawn\x12\x1f\n" +
@@ -1893,12 +1912,13 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\a \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xb8\x01\n" +
+	"\x04read\x18\a \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x16\n" +
+	"\x06sample\x18\b \x01(\bR\x06sample\"\xb8\x01\n" +
 	"\x14ListChildrenResponse\x12/\n" +
 	"\bchildren\x18\x01 \x03(\v2\x13.raftsched.v1.ChildR\bchildren\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x121\n" +
 	"\x06counts\x18\x03 \x01(\v2\x19.raftsched.v1.ChildCountsR\x06counts\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\x81\x04\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xb9\x04\n" +
 	"\x05Child\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x15\n" +
@@ -1915,7 +1935,8 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\bchildren\x18\v \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x127\n" +
 	"\tfire_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bfireTime\x125\n" +
 	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x18\n" +
-	"\ahandled\x18\x0e \x01(\bR\ahandled\"\xd8\x01\n" +
+	"\ahandled\x18\x0e \x01(\bR\ahandled\x126\n" +
+	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\xd8\x01\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameR\x04name\x12!\n" +
@@ -2067,8 +2088,8 @@ var file_raftsched_v1_child_proto_goTypes = []any{
 	(*ReadOptions)(nil),            // 25: raftsched.v1.ReadOptions
 	(JobState)(0),                  // 26: raftsched.v1.JobState
 	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
-	(*JobName)(nil),                // 28: raftsched.v1.JobName
-	(*JournalSummary)(nil),         // 29: raftsched.v1.JournalSummary
+	(*JournalSummary)(nil),         // 28: raftsched.v1.JournalSummary
+	(*JobName)(nil),                // 29: raftsched.v1.JobName
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
 	21, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
@@ -2085,40 +2106,41 @@ var file_raftsched_v1_child_proto_depIdxs = []int32{
 	23, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
 	27, // 12: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
 	27, // 13: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
-	28, // 14: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	24, // 15: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
-	1,  // 16: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
-	2,  // 17: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
-	27, // 18: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
-	27, // 19: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
-	24, // 20: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
-	15, // 21: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
-	23, // 22: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
-	11, // 23: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
-	27, // 24: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
-	15, // 25: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
-	25, // 26: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
-	14, // 27: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
-	29, // 28: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
-	3,  // 29: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	5,  // 30: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	7,  // 31: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	9,  // 32: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	12, // 33: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	17, // 34: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
-	19, // 35: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
-	4,  // 36: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	6,  // 37: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	8,  // 38: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	10, // 39: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	13, // 40: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	18, // 41: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
-	20, // 42: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
-	36, // [36:43] is the sub-list for method output_type
-	29, // [29:36] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	28, // 14: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
+	29, // 15: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	24, // 16: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	1,  // 17: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
+	2,  // 18: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
+	27, // 19: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	27, // 20: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	24, // 21: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	15, // 22: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
+	23, // 23: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	11, // 24: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
+	27, // 25: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	15, // 26: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
+	25, // 27: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	14, // 28: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
+	28, // 29: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	3,  // 30: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 31: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	7,  // 32: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	9,  // 33: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	12, // 34: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	17, // 35: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	19, // 36: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	4,  // 37: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	6,  // 38: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	8,  // 39: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	10, // 40: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	13, // 41: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	18, // 42: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	20, // 43: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	37, // [37:44] is the sub-list for method output_type
+	30, // [30:37] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }

@@ -187,6 +187,15 @@ class ChildCounts:
 
 
 @frozen(kw_only=True)
+class JournalSummary:
+    """Describes the journal that `Client.journal` lists."""
+
+    entries: int
+    # The latest mistake that would have failed a strict handler, such as a run that has left its journal.
+    warning: str
+
+
+@frozen(kw_only=True)
 class Child:
     """A job that an execution has spawned."""
 
@@ -203,9 +212,12 @@ class Child:
     error_class: str
     # The child's own children, if it has spawned any.
     children: ChildCounts | None
-    # When the newest execution was created, and when it ended.
+    # When the newest execution was created and when it ended, and its journal. These are set only in a sample.
     fire_time: datetime | None = field(default=None, compare=False)
     end_time: datetime | None = field(default=None, compare=False)
+    journal: JournalSummary | None = field(default=None, compare=False)
+    # For a dead letter that a bulk replay skips because of later work, such as a newer job with its job key: why.
+    superseded_reason: str = field(default="", compare=False)
     # For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.
     handled: bool = field(default=False, compare=False)
     # The decoded result. Only `Client.children` sets it, and only with `with_values`.
@@ -222,15 +234,6 @@ class Waiting:
     returned: bool
     # The further signals, any of which ends the wait too.
     other_signals: tuple[str, ...] = ()
-
-
-@frozen(kw_only=True)
-class JournalSummary:
-    """Describes the journal that `Client.journal` lists."""
-
-    entries: int
-    # The latest mistake that would have failed a strict handler, such as a run that has left its journal.
-    warning: str
 
 
 @frozen(kw_only=True)

@@ -140,7 +140,7 @@ class CancelChildrenResponse(_message.Message):
     def __init__(self, index: _Optional[int] = ...) -> None: ...
 
 class ListChildrenRequest(_message.Message):
-    __slots__ = ("execution_id", "spawn", "failed_only", "with_results", "page_size", "page_token", "read")
+    __slots__ = ("execution_id", "spawn", "failed_only", "with_results", "page_size", "page_token", "read", "sample")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     SPAWN_FIELD_NUMBER: _ClassVar[int]
     FAILED_ONLY_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class ListChildrenRequest(_message.Message):
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    SAMPLE_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     spawn: int
     failed_only: bool
@@ -155,7 +156,8 @@ class ListChildrenRequest(_message.Message):
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, execution_id: _Optional[int] = ..., spawn: _Optional[int] = ..., failed_only: bool = ..., with_results: bool = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    sample: bool
+    def __init__(self, execution_id: _Optional[int] = ..., spawn: _Optional[int] = ..., failed_only: bool = ..., with_results: bool = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., sample: bool = ...) -> None: ...
 
 class ListChildrenResponse(_message.Message):
     __slots__ = ("children", "next_page_token", "counts", "index")
@@ -170,7 +172,7 @@ class ListChildrenResponse(_message.Message):
     def __init__(self, children: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., counts: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class Child(_message.Message):
-    __slots__ = ("key", "position", "job_id", "handler", "state", "execution_id", "result", "encoding", "error", "error_class", "children", "fire_time", "end_time", "handled")
+    __slots__ = ("key", "position", "job_id", "handler", "state", "execution_id", "result", "encoding", "error", "error_class", "children", "fire_time", "end_time", "handled", "journal")
     KEY_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
@@ -185,6 +187,7 @@ class Child(_message.Message):
     FIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     END_TIME_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
     key: str
     position: int
     job_id: int
@@ -199,7 +202,8 @@ class Child(_message.Message):
     fire_time: _timestamp_pb2.Timestamp
     end_time: _timestamp_pb2.Timestamp
     handled: bool
-    def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handled: bool = ...) -> None: ...
+    journal: _execution_pb2.JournalSummary
+    def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handled: bool = ..., journal: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ...) -> None: ...
 
 class SignalJobRequest(_message.Message):
     __slots__ = ("id", "name", "execution_id", "signal", "value", "encoding")

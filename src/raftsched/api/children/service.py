@@ -133,6 +133,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         start = paging.pair or (0, 0)
         if max(start) > limits.CHILDREN_MAX:
             raise InvalidField("The page token does not come from an earlier response.", field="page_token")
+        if request.sample and (not request.spawn or request.failed_only or request.page_token):
+            raise InvalidField("needs a spawn, and excludes failed_only and a page token", field="sample")
         await require_level(levels.CHILDREN, self._gate, context)
 
         def read(view: View) -> child_pb2.ListChildrenResponse:
@@ -141,6 +143,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
                 request.execution_id,
                 spawn=request.spawn,
                 failed_only=request.failed_only,
+                sample=request.sample,
                 with_results=request.with_results,
                 start=start,
                 limit=paging.limit,
@@ -153,7 +156,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             )
 
         await self._gate.wait_readable(request.read, context)
-        await self._wait_for_cancel(request, context)
+        if not request.sample:
+            await self._wait_for_cancel(request, context)
         return await self._gate.read(read, job_pb2.ReadOptions(), context)
 
     async def _wait_for_cancel(self, request: child_pb2.ListChildrenRequest, context: RpcContext) -> None:

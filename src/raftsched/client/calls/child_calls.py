@@ -24,19 +24,22 @@ class ChildCalls(ClientPart):
         *,
         spawn: int = 0,
         failed_only: bool = False,
+        sample: bool = False,
         with_values: bool = False,
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Child]:
         """Lists an execution's direct children, in the order of spawning. Raises ExecutionNotFound.
 
-        `spawn` selects one spawn, by its number in the journal. `with_values` sets `Child.value`.
+        `spawn` selects one spawn, by its number in the journal. With `sample`, the list has at most `page_size` of that
+        spawn's children, and prefers the failed and unfinished ones. `with_values` sets `Child.value`.
         """
         request = build(
             child_pb2.ListChildrenRequest,
             execution_id=execution_id,
             spawn=spawn,
             failed_only=failed_only,
+            sample=sample,
             with_results=with_values,
             page_size=page_size,
         )
@@ -48,8 +51,8 @@ class ChildCalls(ClientPart):
     ) -> AsyncIterator[JournalEntry]:
         """Lists an execution's steps, spawns and waits in order, from the position `start`. Raises ExecutionNotFound.
 
-        A replay continues its dead letter's journal, so both list the same entries. The list is empty below cluster
-        level 5.
+        A replay that continues shares its dead letter's entries, so the dead letter lists their latest outcomes. The
+        list is empty below cluster level 5.
         """
         request = build(child_pb2.GetJournalRequest, execution_id=execution_id, start=start, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.children.GetJournal, request, linearizable)

@@ -101,6 +101,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.CheckWaitRequest.strict": NewField("0.5.0"),
     "raftsched.v1.ReplayDeadLettersRequest.afresh": NewField("0.5.0"),
     "raftsched.v1.BulkAction.afresh": NewField("0.5.0"),
+    "raftsched.v1.ListChildrenRequest.sample": NewField("0.5.0"),
     "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }

@@ -4,16 +4,18 @@ A *family* is the stored record of one parent execution; see state/rules/childre
 parent has started is a *spawn*. Spawns are numbered from 1, and a child's *position* is its index in its spawn.
 """
 
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice, zip_longest
 from typing import NamedTuple
 
 from raftsched.model.errors import ExecutionNotFound, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.journal import summary_of
+from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import families, shared_attempts
+from raftsched.store.executions import families, shared_attempts, trees
 from raftsched.store.executions.families import Counts, Family, Spawn, Wait
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
@@ -25,6 +27,8 @@ from raftsched.v1 import child_pb2, execution_pb2, job_pb2
 # A page ends after it has examined this many children, or has reached this size.
 _MOST_EXAMINED = 5_000
 _PAGE_BYTES = 1024 * 1024
+# A sample examines up to this many children or dead letters in each place where it searches.
+_SAMPLED = 1_000
 _STATE_OF_ENDED: dict[int, job_pb2.JobState] = {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
     ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
@@ -32,6 +36,9 @@ _STATE_OF_ENDED: dict[int, job_pb2.JobState] = {
 }
 _STATE_OF_UNFIRED = {rows.JOB_WAITING: job_pb2.JOB_STATE_SCHEDULED, rows.JOB_PAUSED: job_pb2.JOB_STATE_PAUSED}
 _FAILED = (job_pb2.JOB_STATE_DEAD_LETTER, job_pb2.JOB_STATE_CANCELLED)
+
+# A child's spawn and position, its job's id and row, and its newest execution's row.
+_ChildRows = tuple[Spawn, int, int, bytes | None, bytes | None]
 
 
 class ChildPage(NamedTuple):
@@ -103,13 +110,14 @@ def list_children(
     *,
     spawn: int = 0,
     failed_only: bool = False,
+    sample: bool = False,
     with_results: bool = False,
     start: tuple[int, int] = (0, 0),
     limit: int,
 ) -> ChildPage:
     """Returns a page of children that begins at `start`, a pair of a spawn's number and a position in that spawn.
 
-    A `spawn` of 0 selects all spawns. Raises ExecutionNotFound or InvalidField.
+    A `spawn` of 0 selects all spawns. A `sample` has no next page. Raises ExecutionNotFound or InvalidField.
     """
     executions = ExecutionReader(view)
     if executions.get(keys.pack_id(execution)) is None:
@@ -120,9 +128,10 @@ def list_children(
     spawns = families.spawns(view, family.id, max(0, spawn - 1), spawn) if family else []
     page, size_bytes = ChildPage([], None, Counts.of(spawns)), 0
     wanted = [one for one in spawns if one.number >= start[0] and (one.failed or not failed_only)]
-    for examined, (one, position, job, job_row, execution_row) in enumerate(_each_child(view, wanted, start)):
+    found = _sample(view, spawns[0], limit) if sample else _each_child(view, wanted, start)
+    for examined, (one, position, job, job_row, execution_row) in enumerate(found):
         if len(page.children) == limit or size_bytes >= _PAGE_BYTES or examined == _MOST_EXAMINED:
-            return page._replace(next_start=(one.number, position))
+            return page if sample else page._replace(next_start=(one.number, position))
         # Once the parent no longer needs them, children may be removed before it.
         if job_row is None:
             continue
@@ -131,6 +140,8 @@ def list_children(
             continue
         child = child_pb2.Child(key=one.key, position=position, job_id=job, state=state)
         _describe(view, child, job_row, execution_row)
+        if sample and execution_row:
+            _add_timeline(view, child, rows.ExecutionRow.unpack(execution_row))
         if with_results and state == job_pb2.JOB_STATE_SUCCEEDED:
             stored = executions.result(job_row[rows.JOB_LAST_EXECUTION])
             child.result, child.encoding = stored[1:], int.from_bytes(stored[:1])  # type: ignore[assignment]
@@ -156,10 +167,45 @@ def some_unfinished(view: View, spawns: list[Spawn], most: int) -> list[int]:
     return list(islice(unfinished, most))
 
 
-def _each_child(
-    view: View, spawns: list[Spawn], start: tuple[int, int]
-) -> Iterator[tuple[Spawn, int, int, bytes | None, bytes | None]]:
-    """Yields the spawn, the position, the job's id and row, and the newest execution's row of each created child."""
+def _sample(view: View, spawn: Spawn, limit: int) -> list[_ChildRows]:
+    """Returns up to `limit` children in the order of spawning. Failed and unfinished ones take the places in turns."""
+    failed: dict[int, _ChildRows] = {}
+    unfinished: dict[int, _ChildRows] = {}
+    succeeded: dict[int, _ChildRows] = {}
+
+    def examine(children: Iterable[_ChildRows]) -> None:
+        for child in islice(children, _SAMPLED):
+            *_, job, job_row, execution_row = child
+            if job_row:
+                state = _state_of(job_row, execution_row)
+                group = (
+                    failed if state in _FAILED else succeeded if state == job_pb2.JOB_STATE_SUCCEEDED else unfinished
+                )
+                group[job] = child
+
+    examine(_each_child(view, [spawn], (0, 0)))
+    if len(unfinished) < min(limit, spawn.unfinished):
+        # As in `some_unfinished`, the number of ended children is the best guess for a position.
+        examine(_each_child(view, [spawn], (spawn.number, max(0, spawn.succeeded + spawn.failed - _SAMPLED // 2))))
+    if len(failed) < min(limit, spawn.failed):
+        examine(islice(_recent_dead_letters(view, spawn), limit))
+    in_turns = filter(None, chain(*zip_longest(failed.values(), unfinished.values())))
+    return sorted(islice(chain(in_turns, succeeded.values()), limit))
+
+
+def _recent_dead_letters(view: View, spawn: Spawn) -> Iterator[_ChildRows]:
+    """Yields the spawn's children that are among the newest dead letters of their namespace."""
+    if (parent_row := job_table.get(view, keys.pack_id(families.get(view, spawn.family).job))) is None:
+        return
+    for job in dead_letters_by_job(view, get_profile(view, parent_row[rows.JOB_PROFILE]).namespace, _SAMPLED):
+        if (found := families.range_of(view, job)) and (found.family, found.spawn) == (spawn.family, spawn.number):
+            job_row = job_table.get(view, keys.pack_id(job))
+            execution_row = job_row and ExecutionReader(view).get(job_row[rows.JOB_LAST_EXECUTION])
+            yield spawn, found.position + job - found.first, job, job_row, execution_row
+
+
+def _each_child(view: View, spawns: list[Spawn], start: tuple[int, int]) -> Iterator[_ChildRows]:
+    """Yields each child that has been created, from `start` on."""
     for spawn in spawns:
         first = start[1] if spawn.number == start[0] else 0
         for found in families.ranges(view, spawn.family, spawn.number, first):
@@ -184,6 +230,14 @@ def _state_of(job_row: bytes, execution_row: bytes | None) -> job_pb2.JobState:
     return _STATE_OF_UNFIRED.get(job_row[rows.JOB_STATE], job_pb2.JOB_STATE_CANCELLED)
 
 
+def _add_timeline(view: View, child: child_pb2.Child, row: rows.ExecutionRow) -> None:
+    child.fire_time.FromMilliseconds(row.fired_ms)
+    if row.status in _STATE_OF_ENDED and row.ended_ms:
+        child.end_time.FromMilliseconds(row.ended_ms)
+    if journal := summary_of(view, child.execution_id):
+        child.journal.CopyFrom(journal)
+
+
 def _describe(view: View, child: child_pb2.Child, job_row: bytes, execution_row: bytes | None) -> None:
     child.handler = get_profile(view, job_row[rows.JOB_PROFILE]).handler
     child.execution_id = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
@@ -195,6 +249,7 @@ def _describe(view: View, child: child_pb2.Child, job_row: bytes, execution_row:
         child.error = "missed its start deadline" if is_late else "cancelled"
     elif execution_row and child.state == job_pb2.JOB_STATE_DEAD_LETTER:
         child.error = rows.ExecutionRow.unpack(execution_row).error
+        child.handled = trees.journal_that_handled(view, child.job_id) is not None
         child.error_class = next(
             (one.error_class for one in shared_attempts.newest_first(view, child.execution_id)), ""
         )
