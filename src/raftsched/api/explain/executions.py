@@ -5,6 +5,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_deferred
+from raftsched.api.explain.journals import explain_journal
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
@@ -53,6 +54,7 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = [make_explanation("SUCCEEDED", f"{subject} succeeded on {ctx.at(row.ended_ms)}")]
         case _:
             found = [_cancelled(ctx, record, settings, subject)]
+    found += explain_journal(ctx, record, subject)
     for explanation in found:
         explanation.job_id, explanation.execution_id, explanation.queue = row.job, record.id, settings.queue
     return found
@@ -97,11 +99,11 @@ def _awaiting_retry(
 
 
 def _dead(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explanation:
-    row = record.row
-    remedy, command = dead_letter_advice(ctx, record)
+    row, error_class = record.row, _error_class(ctx, record)
+    remedy, command = dead_letter_advice(ctx, record, error_class)
     attempts = counted(row.attempt, "attempt")
     summary = f"{subject} failed on {ctx.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
-    return make_explanation("FAILED", summary, remedy, command, error=row.error, error_class=_error_class(ctx, record))
+    return make_explanation("FAILED", summary, remedy, command, error=row.error, error_class=error_class)
 
 
 def _cancelled(

@@ -5,6 +5,7 @@ its tree of parents and children is cancelled. Nor can it be replayed while a jo
 """
 
 from raftsched.api.explain.context import ExplainContext
+from raftsched.api.explain.journals import flow_advice
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
@@ -23,7 +24,7 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 _MAX_COST = 50_000
 
 
-def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, str]:
+def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) -> tuple[str, str]:
     """Returns the remedy for a dead letter, and the command to suggest."""
     row = record.row
     if row.replayed_as == rows.DISCARDED:
@@ -41,9 +42,18 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if waiting := _waiting_with_same_key(ctx, row.job, row.profile):
         remedy = f"job {waiting} has the same key and waits to run, so it cannot be replayed now; discard it"
         return remedy, f"dead-letter discard {record.id}"
-    if record.children and record.children.failed:
-        remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
-        return remedy, f"execution tree {record.id} --failed"
+    if _is_handled(ctx, row.job):
+        remedy = "its parent has handled this failure and gone on, so a replay could do the work twice; discard it"
+        return remedy, f"dead-letter discard {record.id}"
+    if advice := flow_advice(ctx, record, error_class):
+        return advice
+    remedy, command = _replay_advice(ctx, record)
+    continues = "; the replay continues the journal, and does not repeat what is done or handled"
+    return remedy + (continues if record.journal else ""), command
+
+
+def _replay_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, str]:
+    row = record.row
     if level_of(ctx.view) >= levels.REPLAYS_KEEP_PROGRESS and last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
     if record.failure is None or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
@@ -63,6 +73,10 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
     return not (_is_cancelled_or_gone(ctx, record.row.job) or _is_in_cancelled_tree(ctx, record.row.job, record.id))
+
+
+def _is_handled(ctx: ExplainContext, job: int) -> bool:
+    return trees.parent_refuses_replay(ctx.view, ExecutionReader(ctx.view), job, in_bulk=True)
 
 
 def _is_in_cancelled_tree(ctx: ExplainContext, job: int, execution: int) -> bool:
@@ -90,4 +104,8 @@ def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> se
     keyed = {
         jobs[one] for one, row in found if ctx.profile(rows.number_at(row, rows.EXECUTION_PROFILE)).message.has_key
     }
-    return keyed | in_cancelled_trees | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
+    return (
+        keyed
+        | in_cancelled_trees
+        | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job) or _is_handled(ctx, job)}
+    )

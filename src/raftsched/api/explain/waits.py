@@ -29,7 +29,8 @@ def explain_wait(ctx: ExplainContext, record: ExecutionRecord, wait: families.Wa
     summary = f"{subject} {describe_wait(ctx.view, record.id, wait)}{timeout}"
     if wait.signal:
         command = command_with_name(f"execution signal {record.id}", wait.signal)
-        return make_explanation("WAITS_FOR_SIGNAL", summary, "send the signal", command, until_ms=until_ms)
+        remedy = "send one of the signals; the first to come ends the wait" if wait.other_signals else "send the signal"
+        return make_explanation("WAITS_FOR_SIGNAL", summary, remedy, command, until_ms=until_ms)
     blocking = some_unfinished(ctx.view, awaited_spawns(ctx.view, record.id, wait), MAX_BLOCKING)
     return make_explanation(
         "WAITS_FOR_CHILDREN",

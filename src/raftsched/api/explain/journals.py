@@ -1,0 +1,96 @@
+"""Explains what an execution's journal shows: a warning, a signal that came too late, and what a replay would do."""
+
+from raftsched.api.explain.context import ExplainContext, make_explanation
+from raftsched.internal.v1.journal_pb2 import StoredJournal
+from raftsched.model import levels
+from raftsched.state.queries.executions import ExecutionRecord
+from raftsched.store import keys, rows
+from raftsched.store.environment import level_of
+from raftsched.store.executions import families, journals
+from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
+from raftsched.v1.explain_pb2 import Explanation
+
+_MISMATCH_CLASS = "raftsched.JournalMismatch"
+# How many of the newest entries are searched for a wait that has missed its signal.
+_RECENT_ENTRIES = 200
+_AFRESH = "replay it afresh (`--afresh`), which repeats all its steps and children"
+
+
+def explain_journal(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> list[Explanation]:
+    """Returns the further facts that follow the explanation of the execution's state."""
+    if (journal := journals.of_execution(ctx.view, record.id)) is None:
+        return []
+    found, command = [], f"execution journal {record.id}"
+    if journal.warning:
+        summary = f"{subject} may have lost or repeated work: {journal.warning}"
+        remedy = "check its effects and correct the handler; a strict handler would have failed instead"
+        found.append(make_explanation("JOURNAL_WARNING", summary, remedy, command))
+    if not journal.is_replayed and (name := _late_signal(ctx, journal)):
+        summary = f'the signal "{name}" reached {subject} after the wait for it had timed out'
+        remedy = (
+            "the handler went on without it, and keeps to that path in retries and replays; check what is left to do"
+        )
+        found.append(make_explanation("SIGNAL_TOO_LATE", summary, remedy, command))
+    return found
+
+
+def _late_signal(ctx: ExplainContext, journal: StoredJournal) -> str:
+    """Returns the name of a signal that has come, although the last wait for it is a handled timeout; or ""."""
+    if (family := families.of_execution(ctx.view, journal.execution)) is None:
+        return ""
+    recent = journals.entries(ctx.view, journal.id, max(0, journal.length - _RECENT_ENTRIES))
+    last_waits = {name: one.entry for one in recent for name in one.entry.signals}
+    missed = (name for name, wait in last_waits.items() if wait.outcome == JOURNAL_OUTCOME_TIMED_OUT and wait.handled)
+    return next((name for name in missed if families.signal_of(ctx.view, family.job, family.id, name)), "")
+
+
+def flow_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) -> tuple[str, str] | None:
+    """Returns the remedy and the command for a replayable dead letter, if its journal or its children decide them.
+
+    The rules that this describes are in state/rules/children/replaying.py.
+    """
+    journal, replay = journals.of_execution(ctx.view, record.id), f"dead-letter replay {record.id}"
+    if journal and (journal.length or record.children) and _has_new_payload(ctx, record, journal):
+        return (
+            "its job's payload has changed, so a replay starts afresh, and repeats all its steps and children",
+            replay,
+        )
+    if error_class == _MISMATCH_CLASS:
+        remedy = (
+            "the handler took another path than in its earlier runs; roll its code back, guard the change with "
+            f"`patched`, or put what varies into a step, and then replay it. Or {_AFRESH}"
+        )
+        return remedy, f"execution journal {record.id}"
+    if record.children and record.children.failed:
+        return _advice_on_children(ctx, record, journal)
+    unhandled = {one.entry.outcome: one.entry for one in journals.unhandled(ctx.view, journal.id)} if journal else {}
+    if lost := unhandled.get(JOURNAL_OUTCOME_RESULT_LOST):
+        return f'the step "{lost.name}" has taken effect, so a replay skips it, and uses null as its result', replay
+    if JOURNAL_OUTCOME_TIMED_OUT in unhandled:
+        return "a replay continues at the wait that timed out, with a new timeout", replay
+    return None
+
+
+def _has_new_payload(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal) -> bool:
+    """Whether a replay would get another payload than the journal was made for. A trigger's payload is kept."""
+    if record.row.flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD:
+        return False
+    payload = ctx.view.get(ctx.view.tables.payloads, keys.pack_id(record.row.job))
+    return journal.payload_digest != keys.digest_key((payload or b"",))
+
+
+def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:
+    def handled_failures(spawn: families.Spawn) -> int:
+        identity = journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, spawn.key)
+        spawned = journals.find(ctx.view, journal.id, identity) if journal else None
+        return spawned.handled_failures if spawned else 0
+
+    family = families.of_execution(ctx.view, record.id)
+    spawns = families.spawns(ctx.view, family.id) if family else []
+    tree = f"execution tree {record.id} --failed"
+    if any(spawn.failed and not spawn.cancelled and spawn.failed > handled_failures(spawn) for spawn in spawns):
+        remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
+        return f"{remedy}, but no child that was cancelled or discarded, or whose failure it has handled", tree
+    remedy = "fix the cause and replay it; its failed children stay failed, because it has cancelled or handled them"
+    start_over = _AFRESH if level_of(ctx.view) >= levels.JOURNALS else "start a new run"
+    return f"{remedy}. Or {start_over}", f"execution journal {record.id}" if record.journal else tree
