@@ -137,6 +137,7 @@ def cancel(connection: Connection, execution_id: int, request_id: str | None, wa
 
 
 def _facts(found: Execution) -> list[tuple[str, Any]]:
+    entries = found.journal and found.journal.entries
     return [
         ("id", found.id),
         ("job", found.job_id),
@@ -146,6 +147,8 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("state", found.state),
         ("waits", found.wait_reason.removeprefix("waits ")),
         *family_facts(found),
+        ("journal entries", f"{entries:,}; see `raftsched execution journal {found.id}`" if entries else None),
+        ("warning", found.journal and found.journal.warning),
         ("progress", found.progress and progress_text(found.progress)),
         ("cancel requested", "yes" if found.cancel_requested else None),
         ("cause", found.cause),

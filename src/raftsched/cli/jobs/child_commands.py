@@ -110,7 +110,7 @@ def _row(descendant: _Descendant) -> tuple[Any, ...]:
         child.state,
         child.key or None,
         child.children and counts_text(child.children),
-        shortened(main_line(child.error)) or None,
+        shortened("handled: " * child.handled + main_line(child.error)) or None,
     )
 
 

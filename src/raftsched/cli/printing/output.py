@@ -28,15 +28,18 @@ _UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud
 
 _STATE_STYLES = {
     "SUCCEEDED": "green",
+    "DONE": "green",
     "SERVING": "green",
     "RUNNING": "cyan",
     "LEASED": "cyan",
     "ACTIVE": "cyan",
     "FAILED": "yellow",
+    "TIMED_OUT": "yellow",
     "SNOOZED": "yellow",
     "DRAINING": "yellow",
     "NO_QUORUM": "red",
     "DIVERGED": "red",
+    "RESULT_LOST": "red",
     "DEAD_LETTER": "red",
     "UPSTREAM_FAILED": "red",
     "CANCELLED": "dim",
