@@ -73,7 +73,8 @@ def _reschedule(reschedule: command_pb2.RescheduleJob, _store: Store) -> AuditRe
 
 
 def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDeadLetters, _store: Store) -> AuditRecord:
-    return AuditRecord(changes=arguments(executions=list(id_columns.unpack_ids(named.executions))))
+    afresh = isinstance(named, command_pb2.ReplayDeadLetters) and named.afresh
+    return AuditRecord(changes=arguments(executions=list(id_columns.unpack_ids(named.executions)), afresh=afresh))
 
 
 def _retry(retry: command_pb2.RetryNow, _store: Store) -> AuditRecord:

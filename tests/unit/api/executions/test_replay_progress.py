@@ -30,6 +30,10 @@ async def test_the_first_replay_decides_whether_the_lease_has_the_progress(api: 
         assert {one: row.value for one, row in leased.progress.items()} == ({2: b"7"} if keeps else {})
         with pytest.raises(InvalidField, match="only for REPLAY_DEAD_LETTERS"):
             await client.create_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, all=True, keep_progress=True)
+        with pytest.raises(InvalidField, match="only for REPLAY_DEAD_LETTERS"):
+            await client.create_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, all=True, afresh=True)
+        with pytest.raises(InvalidField, match="keep_progress"):
+            await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, keep_progress=True, afresh=True)
 
 
 @pytest.mark.parametrize(
@@ -55,4 +59,6 @@ async def test_level_3_refuses_the_option(tmp_path: Path, monkeypatch: pytest.Mo
             await client.replay([1], keep_progress=True)
         with pytest.raises(NodeTooOld, match="keep_progress"):
             await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, keep_progress=True)
+        with pytest.raises(NodeTooOld, match="afresh"):
+            await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, afresh=True)
         assert await client.replay([1]) == [2]
