@@ -15,6 +15,14 @@ import { noteField } from "./pause.js";
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
+export const AFRESH =
+  "The journal starts empty, so steps and children that have succeeded run again. Unfinished children are cancelled.";
+const STARTS = {
+  "": "The beginning, keeping the journal",
+  progress: "The last progress",
+  afresh: "The beginning, afresh",
+};
+
 const KINDS = {
   REPLAY_DEAD_LETTERS: { verb: "Replay", noun: "dead letter", effect: "Each starts a new execution.", final: false },
   DISCARD_DEAD_LETTERS: { verb: "Discard", noun: "dead letter", effect: "They can never be replayed.", final: true },
@@ -61,7 +69,11 @@ async function openBulkDialog(kind, selection, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
   const form = { note: "", start: "" };
-  const settings = () => ({ note: form.note, keep_progress: form.start === "progress" });
+  const settings = () => ({
+    note: form.note,
+    keep_progress: form.start === "progress",
+    afresh: form.start === "afresh" || undefined,
+  });
   /** @type {import("../api/readings.js").Reading<Counted>} */
   const counted = { pending: true, readMs: 0 };
   const body = () => [
@@ -80,7 +92,7 @@ async function openBulkDialog(kind, selection, about) {
     ),
     kind === "PAUSE_JOBS" && noteField(form),
     kind === "REPLAY_DEAD_LETTERS" &&
-      field("Start from", form, "start", { choices: { "": "The beginning", progress: "The last progress" } }),
+      field("Start from", form, "start", { choices: STARTS, hint: form.start === "afresh" ? AFRESH : undefined }),
   ];
   const signal = openDialog({
     title: `${verb} ${noun}s`,

@@ -1,4 +1,4 @@
-// The dialog that sends a suspended execution the signal that it waits for.
+// The dialog that sends a suspended execution a signal that it waits for.
 
 import { change } from "../api/change.js";
 import { action } from "../ui/action.js";
@@ -9,28 +9,37 @@ import { field } from "../ui/fields.js";
 /** @param {Api.Execution} run */
 export function signalAction({ execution_id, waiting }) {
   if (!waiting?.signal) return undefined;
-  return action("Send signal", "SignalJob", () => openSignalDialog(execution_id, waiting.signal), {
-    variant: "primary",
-  });
+  return action(
+    "Send signal",
+    "SignalJob",
+    () => openSignalDialog(execution_id, [waiting.signal, ...(waiting.other_signals ?? [])]),
+    {
+      variant: "primary",
+    },
+  );
 }
 
-/** @param {string | null} execution_id @param {string} signal */
-function openSignalDialog(execution_id, signal) {
-  const form = { value: "" };
+/** @param {string | null} execution_id @param {string[]} signals */
+function openSignalDialog(execution_id, signals) {
+  const form = { signal: signals[0], value: "" };
+  const choices = signals.length > 1 && Object.fromEntries(signals.map((name) => [name, name]));
   async function submit() {
     // The JSON is sent as text, because parsing it would round large numbers.
     const value_text = form.value.trim();
     if (value_text) requireJson(value_text, "value");
     await change("POST /api/executions/{execution_id}:signal", {
       execution_id,
-      signal,
+      signal: form.signal,
       ...(value_text && { value_text, encoding: "JSON" }),
     });
   }
   openDialog({
-    title: `Send the signal “${signal}”`,
+    title: choices ? "Send a signal" : `Send the signal “${form.signal}”`,
     verb: "Send",
-    body: () => field("Value", form, "value", { rows: 4, hint: "Optional JSON. It cannot be changed later." }),
+    body: () => [
+      choices && field("Signal", form, "signal", { choices }),
+      field("Value", form, "value", { rows: 4, hint: "Optional JSON. It cannot be changed later." }),
+    ],
     submit,
   });
 }

@@ -30,8 +30,8 @@ export const sentence = (text) => text && capitalized(text) + (/[.?!]$/.test(tex
 export const words = (name) => capitalized(name.replace(/_|(?<=[a-z])(?=[A-Z])/g, " ").toLowerCase());
 
 /** @param {string[]} items */
-export const listed = (items) =>
-  items.length > 1 ? `${items.slice(0, -1).join(", ")} and ${items.at(-1)}` : items.join("");
+export const listed = (items, word = "and") =>
+  items.length > 1 ? `${items.slice(0, -1).join(", ")} ${word} ${items.at(-1)}` : items.join("");
 
 /** @template T @param {T[]} items @param {(item: T) => number} amount */
 export const sum = (items, amount) => items.reduce((total, item) => total + amount(item), 0);

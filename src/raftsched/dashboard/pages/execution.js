@@ -1,8 +1,9 @@
-// The page of one execution: its status with an explanation, its attempts, its payload and its result.
+// The page of one execution: its status with an explanation, its journal, attempts, payload and result.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
-import { irreversibleAction } from "../dialogs/final.js";
+import { AFRESH } from "../dialogs/bulk.js";
+import { confirmationDialog, irreversibleAction } from "../dialogs/final.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
@@ -11,14 +12,16 @@ import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
 import { childrenCard, parentLink, withDescendants } from "../panels/children.js";
 import { explainExecution } from "../panels/explanation.js";
+import { journalCard } from "../panels/journal.js";
 import { progress } from "../panels/progress.js";
 import { isWaiting, retryExecution } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
+import { openDialog } from "../ui/dialog.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { executionLink, graphLink, jobLink, queueLink } from "../ui/names.js";
-import { badge, executionStatus } from "../ui/status.js";
+import { badge, executionStatus, hasEnded } from "../ui/status.js";
 import { at } from "../ui/times.js";
 import { showToast } from "../ui/toast.js";
 
@@ -36,8 +39,9 @@ export function executionPage(execution_id) {
         actions: actions(run, job.data),
       }),
       explainExecution(execution_id),
+      journalCard(run),
       columns(
-        [progress(run), childrenCard(run, execution_id), attempts(run)],
+        [progress(run), !run.journal?.entries && childrenCard(run, execution_id), attempts(run)],
         [
           run.status === "SUCCEEDED" &&
             loaded(
@@ -80,7 +84,7 @@ function actions(run, job) {
   const { execution_id, status } = run;
   const execution_ids = [execution_id ?? ""];
   const name = `execution ${execution_id}`;
-  if (!["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "")) {
+  if (!hasEnded(run)) {
     return [
       signalAction(run),
       isWaiting(run) && action("Retry now", "RetryExecution", () => retryExecution(run), { variant: "primary" }),
@@ -95,15 +99,22 @@ function actions(run, job) {
   }
   const isUnresolved = status === "DEAD_LETTER" && !run.replayed_as && !run.discarded;
   const hasOwnPayload = job && dataOf(run, "payload")?.text !== dataOf(job, "payload")?.text;
-  /** @param {boolean} keep_progress */
-  async function replay(keep_progress) {
-    const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, keep_progress });
+  /** @param {{keep_progress?: boolean, afresh?: boolean}} how */
+  async function replay(how) {
+    const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
     showToast(`Replayed ${name}.`);
     navigate(`runs/${new_execution_ids[0]}`);
   }
   return [
-    isUnresolved && action("Replay", "ReplayDeadLetters", () => replay(false), { variant: "primary" }),
-    isUnresolved && run.progress && action("Replay from its progress", "ReplayDeadLetters", () => replay(true)),
+    isUnresolved && action("Replay", "ReplayDeadLetters", () => replay({}), { variant: "primary" }),
+    isUnresolved &&
+      run.progress &&
+      action("Replay from its progress", "ReplayDeadLetters", () => replay({ keep_progress: true })),
+    isUnresolved &&
+      run.journal &&
+      action("Replay afresh", "ReplayDeadLetters", () =>
+        openDialog(confirmationDialog("Replay", `${name} afresh`, AFRESH, () => replay({ afresh: true }))),
+      ),
     job &&
       job.status !== "CANCELLED" &&
       !job.parent &&

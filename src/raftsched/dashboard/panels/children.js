@@ -10,6 +10,8 @@ import { errorLine, jobLink } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 
 const CHILDREN_SHOWN = 8;
+// A search for failures examines 5,000 children for each page.
+const PAGES_SEARCHED = 10;
 
 /** @param {Api.Job | Api.Execution} parent @param {string | null} execution_id */
 export function childrenCard({ job_id, children }, execution_id) {
@@ -17,7 +19,11 @@ export function childrenCard({ job_id, children }, execution_id) {
   const { total, unfinished, failed } = children;
   /** @param {boolean} failed_only */
   const first = (failed_only) =>
-    read("GET /api/executions/{execution_id}/children", { execution_id, failed_only, limit: CHILDREN_SHOWN });
+    read(
+      "GET /api/executions/{execution_id}/children",
+      { execution_id, failed_only, limit: CHILDREN_SHOWN },
+      { pages: PAGES_SEARCHED },
+    );
   const failures = failed ? (first(true).data?.items ?? []) : [];
   return card(
     "Children",
@@ -40,7 +46,7 @@ export function childrenCard({ job_id, children }, execution_id) {
 }
 
 /** @param {Api.ChildCounts} counts */
-function countsText({ total, unfinished, failed }) {
+export function countsText({ total, unfinished, failed }) {
   return `${count(total - unfinished)} of ${count(total)} ended${failed ? `; ${count(failed)} failed` : ""}`;
 }
 

@@ -9,6 +9,7 @@ export const ICONS = {
   cross: "M4.5 4.5l7 7m0-7l-7 7",
   retry: "M12.6 10A5 5 0 1 1 12 5l1 1.2m.3-3.2v3.5H9.8",
   skip: "M4 4.5L7.5 8 4 11.5m5-7L12.5 8 9 11.5",
+  chevron: "M6 4l4 4-4 4",
   dash: "M4.5 8h7",
   play: "M5.5 3.5l7 4.5-7 4.5z",
   pause: "M5.5 4v8m5-8v8",

@@ -30,6 +30,8 @@ const LOOKS = {
   LEASE_LOST: ["warn", "warning"],
   UPSTREAM_FAILED: ["warn", "skip"],
   FAILED: ["bad", "cross"],
+  CHILD_FAILED: ["bad", "cross"],
+  RESULT_LOST: ["bad", "warning"],
   FAILING: ["bad", "cross"],
   STOPPED: ["bad", "pause"],
   DEAD_LETTER: ["bad", "cross"],
@@ -82,6 +84,9 @@ export function executionStatus({ status, attempt, waiting }) {
   if (status === "FAILED") return "RETRYING";
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
 }
+
+/** @param {Api.Execution} execution */
+export const hasEnded = ({ status }) => ["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "");
 
 /** @param {string} reason */
 export const skipReason = (reason) => SKIP_REASONS[reason.toUpperCase()] ?? words(reason);

@@ -17,6 +17,7 @@ from raftsched.descriptors import is_list
 RENAMED = {
     "Job.id": "job_id",
     "Execution.id": "execution_id",
+    "GetJournalResponse.entries": "items",
     "state": "status",
     "states": "statuses",
     "next_run_time": "next_run_at",

@@ -1,0 +1,231 @@
+// Shows an execution's journal on a timeline. A spawn opens to a sample of its children, and a child to its own
+// journal. Only the open rows are read, so the cost does not depend on the size of the journal or of the tree.
+
+import { read } from "../api/readings.js";
+import { timeline } from "../charts/timeline.js";
+import { h } from "../lib/dom.js";
+import { count, listed, words } from "../lib/format.js";
+import { redraw } from "../lib/redraw.js";
+import { hrefWith, route } from "../lib/route.js";
+import { now } from "../lib/time.js";
+import { block, dataOf, visible } from "../ui/data.js";
+import { card, code, link } from "../ui/layout.js";
+import { loaded } from "../ui/loaded.js";
+import { className, errorLine, jobLink } from "../ui/names.js";
+import { appearance, badge, hasEnded } from "../ui/status.js";
+import { at } from "../ui/times.js";
+import { countsText } from "./children.js";
+
+/** @import {Row} from "../charts/timeline.js" */
+/** @import {Reading} from "../api/readings.js" */
+
+const ENTRIES_SHOWN = 40;
+const ENTRIES_OF_CHILD = 10;
+const CHILDREN_SHOWN = 6;
+const SPAWNS_OPEN = 3;
+const LINE_LENGTH = 120;
+
+/**
+ * Whether a row is open, by its key, for the rows that the user has opened or closed.
+ * @type {Map<string, boolean>}
+ */
+const choices = new Map();
+
+/** @param {Api.Execution} run */
+export function journalCard(run) {
+  const total = run.journal?.entries;
+  if (!total) return undefined;
+  const chosen = Number.parseInt(route().query.entry ?? "", 10);
+  const start = chosen >= 0 && chosen < total ? chosen : newestStart(total, ENTRIES_SHOWN);
+  return card(
+    "Journal",
+    !!run.children?.total && [
+      link("All children", "jobs", { parent: run.job_id ?? "" }),
+      h("span", {}, countsText(run.children)),
+    ],
+    (start > 0 || total > ENTRIES_SHOWN) && pager(start, total),
+    loaded(readEntries(run, start, ENTRIES_SHOWN), ({ items }) =>
+      timeline(entryRows(run, items.slice(0, ENTRIES_SHOWN), 0)),
+    ),
+  );
+}
+
+/**
+ * Returns where the last page begins. It moves by half a page at a time, so a growing journal rarely loads anew.
+ * @param {number} total @param {number} limit
+ */
+const newestStart = (total, limit) => Math.max(0, Math.ceil((total - limit) / (limit / 2)) * (limit / 2));
+
+/** @param {Api.Execution} run @param {number} start @param {number} limit */
+const readEntries = ({ execution_id }, start, limit) =>
+  read("GET /api/executions/{execution_id}/journal", { execution_id, start, limit });
+
+/** @param {number} start @param {number} total */
+function pager(start, total) {
+  const end = Math.min(start + ENTRIES_SHOWN, total);
+  /** @param {string} text @param {number} [entry] */
+  const to = (text, entry) => h("a", { href: hrefWith({ entry: entry?.toString() }) }, text);
+  return h(
+    "nav.row.links",
+    { "aria-label": "Pages of the journal" },
+    h("span.muted", {}, `Entries ${count(start)} to ${count(end - 1)} of ${count(total)}`),
+    start > 0 && [to("First", 0), to("Earlier", Math.max(0, start - ENTRIES_SHOWN))],
+    end < total && [to("Later", end), to("Newest")],
+  );
+}
+
+/** @param {Api.Execution} run @param {Api.JournalEntry[]} entries @param {number} depth @returns {Row[]} */
+function entryRows(run, entries, depth) {
+  const spawns = entries.filter(({ type, children }) => type === "SPAWN" && children?.total);
+  /** @param {Api.JournalEntry} spawn */
+  const urgency = ({ children }) => (children?.unfinished ? 2 : children?.failed ? 1 : 0);
+  const open = spawns.toSorted((one, other) => urgency(one) - urgency(other)).slice(-SPAWNS_OPEN);
+  return entries.flatMap((entry) => {
+    const row = entryRow(run, entry, depth);
+    if (spawns.includes(entry)) row.branch = branch(row, `Children of entry ${entry.position}`, open.includes(entry));
+    return [row, ...(row.branch?.isOpen ? childRows(run, entry, row) : [])];
+  });
+}
+
+/** @param {Api.Execution} run @param {Api.JournalEntry} entry @param {number} depth @returns {Row} */
+function entryRow(run, entry, depth) {
+  const { position, type, children, error } = entry;
+  const status = entryStatus(run, entry);
+  const { tone } = appearance(status);
+  const name = type === "WAIT" ? `for ${listed(entry.signals.map(quoted), "or") || "children"}` : entry.name;
+  const notes = [
+    children && !entry.signals.length && type !== "CANCEL" && (children.total ? countsText(children) : "No children"),
+    entry.fail_fast && "Ends at the first failure",
+    entry.signal && entry.signals.length > 1 && `Got ${visible(quoted(entry.signal))}`,
+    tone === "busy" && entry.deadline && ["Times out on ", at(entry.deadline)],
+  ].filter(Boolean);
+  return {
+    key: `${run.execution_id}/${position}`,
+    depth,
+    tone: entry.handled ? "warn" : tone,
+    title: [
+      h("span", {}, h("span.muted", {}, `${position}. ${words(type ?? "")} `), h("strong", {}, visible(name))),
+      status && badge(status),
+      ["FAILED", "TIMED_OUT"].includes(entry.outcome ?? "") && handledBadge(entry),
+    ],
+    detail: [
+      notes.length > 0 &&
+        h(
+          "p.detail",
+          {},
+          notes.map((text, place) => [place > 0 && " · ", text]),
+        ),
+      valueLine(entry, "value"),
+      error && errorText(error.message, error.error_class),
+    ],
+    start: entry.start_time,
+    end: tone === "busy" ? now() : status && entry.end_time,
+  };
+}
+
+/** @param {string} name */
+const quoted = (name) => `“${name}”`;
+
+/**
+ * Returns the status of a step or a wait. The other entries cannot fail, and take no time.
+ * @param {Api.Execution} run @param {Api.JournalEntry} entry
+ */
+function entryStatus(run, { type, outcome }) {
+  if (type !== "STEP" && type !== "WAIT") return null;
+  if (outcome !== "PENDING") return type === "WAIT" && outcome === "FAILED" ? "CHILD_FAILED" : outcome;
+  if (type === "WAIT") return hasEnded(run) ? "NO_OUTCOME" : "PENDING";
+  return run.status === "RUNNING" || run.status === "LEASED" ? "RUNNING" : "NO_OUTCOME";
+}
+
+/** @param {{handled: boolean}} failure */
+function handledBadge({ handled }) {
+  const title = `The handler has ${handled ? "" : "not "}gone past this failure`;
+  return h("span.badge.plain", { title }, handled ? "Handled" : "Not handled");
+}
+
+/** @param {Api.Execution} run @param {Api.JournalEntry} entry @param {Row} above */
+function childRows({ execution_id, job_id }, { spawn, children }, above) {
+  const request = { execution_id, spawn, sample: true, with_results: true, limit: CHILDREN_SHOWN };
+  return loadedRows(read("GET /api/executions/{execution_id}/children", request), above, ({ items }) => {
+    const more = (children?.total ?? 0) - items.length;
+    return [
+      ...items.flatMap((child) => childTree(child, above.depth + 1)),
+      ...(more > 0 ? note(above, link(`And ${count(more)} more`, "jobs", { parent: job_id ?? "" })) : []),
+    ];
+  });
+}
+
+/** @param {Api.Child} child @param {number} depth @returns {Row[]} */
+function childTree(child, depth) {
+  const { execution_id, job_id, status } = child;
+  /** @type {Row} */
+  const row = {
+    key: `job ${job_id}`,
+    depth,
+    tone: child.handled ? "warn" : appearance(status).tone,
+    title: [
+      execution_id ? link(`${child.handler} #${job_id}`, `runs/${execution_id}`) : jobLink(child),
+      badge(status),
+      status === "DEAD_LETTER" && handledBadge(child),
+    ],
+    detail: [
+      child.children && h("p.detail", {}, `Children: ${countsText(child.children)}`),
+      child.journal?.warning && h("p.detail.warn.inked", {}, `Warning: ${visible(child.journal.warning)}`),
+      valueLine(child, "result"),
+      child.error !== "cancelled" && errorText(child.error, ""),
+    ],
+    start: child.fire_time,
+    end: status === "ACTIVE" ? now() : child.end_time,
+  };
+  if (child.journal?.entries) row.branch = branch(row, `Journal of job ${job_id}`, false);
+  if (!row.branch?.isOpen) return [row];
+  const start = newestStart(child.journal?.entries ?? 0, ENTRIES_OF_CHILD);
+  const below = loadedRows(read("GET /api/executions/{execution_id}", { execution_id }), row, (run) =>
+    loadedRows(readEntries(run, start, ENTRIES_OF_CHILD), row, ({ items }) => [
+      ...(start ? note(row, link(`${count(start)} earlier entries`, `runs/${execution_id}`)) : []),
+      ...entryRows(run, items, depth + 1),
+    ]),
+  );
+  return [row, ...below];
+}
+
+/** @param {Row} row @param {string} label @param {boolean} byDefault */
+function branch({ key }, label, byDefault) {
+  const isOpen = choices.get(key) ?? byDefault;
+  function toggle() {
+    choices.set(key, !isOpen);
+    redraw();
+  }
+  return { label, isOpen, toggle };
+}
+
+/** @template T @param {Reading<T>} reading @param {Row} above @param {(data: T) => Row[]} show */
+const loadedRows = ({ data, problem }, above, show) =>
+  data ? show(data) : note(above, problem?.message ?? "Loading…");
+
+/** @param {Row} above @param {import("../lib/dom.js").Child} text @returns {Row[]} */
+const note = ({ key, depth }, text) => [{ key: `${key} note`, depth: depth + 1, title: h("span.detail", {}, text) }];
+
+/** @param {object} owner @param {"value" | "result"} name */
+function valueLine(owner, name) {
+  const data = dataOf(owner, name);
+  if (!data) return undefined;
+  const text = data.form === "Base64" ? `Base64: ${data.text}` : data.text;
+  const line = text.replace(/\n */g, " ");
+  return folded(line, text, data.form === "Text" && line !== text);
+}
+
+/** @param {string} message @param {string} errorClass */
+function errorText(message, errorClass) {
+  const text = !errorClass || message.includes(className(errorClass)) ? message : `${errorClass}: ${message}`;
+  return text && folded(errorLine(text), text, text.trim().includes("\n"));
+}
+
+/**
+ * Shows one line, which opens to the whole text if that has more.
+ * @param {string} line @param {string} text @param {boolean} hasMore
+ */
+function folded(line, text, hasMore) {
+  if (!hasMore && line.length <= LINE_LENGTH) return h("p.muted", {}, code(visible(line)));
+  return h("details", {}, h("summary", {}, code(visible(line.slice(0, LINE_LENGTH)))), block(visible(text)));
+}
