@@ -216,8 +216,6 @@ class Child:
     fire_time: datetime | None = field(default=None, compare=False)
     end_time: datetime | None = field(default=None, compare=False)
     journal: JournalSummary | None = field(default=None, compare=False)
-    # For a dead letter that a bulk replay skips because of later work, such as a newer job with its job key: why.
-    superseded_reason: str = field(default="", compare=False)
     # For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.
     handled: bool = field(default=False, compare=False)
     # The decoded result. Only `Client.children` sets it, and only with `with_values`.
@@ -407,6 +405,8 @@ class Execution:
     waiting: Waiting | None = field(default=None, compare=False)
     # None if the execution has no journal.
     journal: JournalSummary | None = field(default=None, compare=False)
+    # For a dead letter that a bulk replay skips because of later work, such as a newer job with its job key: why.
+    superseded_reason: str = field(default="", compare=False)
 
 
 @frozen(kw_only=True)
