@@ -88,6 +88,7 @@ from raftsched.client.errors import (
     JobNotFound,
     JobRunning,
     JobStateForbids,
+    JournalMismatch,
     KeyNotOwned,
     LeaseOver,
     NameTaken,
@@ -135,7 +136,7 @@ from raftsched.client.input_warnings import InputWarning
 from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
-from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended
+from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
 from raftsched.client.policies import IfRunning, IfWaiting
 from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
@@ -321,6 +322,7 @@ __all__ = [
     "JobStateForbids",
     "JournalEntry",
     "JournalEntryType",
+    "JournalMismatch",
     "JournalOutcome",
     "JournalSummary",
     "Kept",
@@ -398,6 +400,7 @@ __all__ = [
     "SkipReason",
     "SkippedOccurrence",
     "Snooze",
+    "StepFailed",
     "StopReason",
     "Suspended",
     "SyncClient",

@@ -1,26 +1,22 @@
 """`Children`, the handle through which a parent reads and cancels the jobs of one spawn (see `Context.spawn`)."""
 
-from collections.abc import AsyncIterator, Iterator
-from functools import partial
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from contextlib import aclosing
 from typing import Any, Generic, TypeVar
 
-from google.protobuf.message import Message
-
-from raftsched.client.async_client import Client
 from raftsched.client.dedup import BlockingCalls, Calls
-from raftsched.client.errors import ChildFailed, DisksNearlyFull, NoResult, RaftschedError, is_refusal, permanent
+from raftsched.client.errors import ChildFailed, NoResult, permanent
+from raftsched.client.flows.journal import CANCEL, Identity
+from raftsched.client.flows.run import Run, refuse_in_step
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks
-from raftsched.client.notes import Notes
-from raftsched.client.outcomes import Snooze
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2, job_pb2
 
 R_co = TypeVar("R_co", covariant=True)
 
 _PAGE_SIZE = 1_000
-_FULL_DISKS_SNOOZE_S = 30
 _FAILED_STATES = (job_pb2.JOB_STATE_DEAD_LETTER, job_pb2.JOB_STATE_CANCELLED)
 _decode_untyped = decoder_of(object)
 
@@ -28,14 +24,16 @@ _decode_untyped = decoder_of(object)
 class Children(Generic[R_co]):
     """The children of one spawn. `len` gives their number. An async handler uses the methods that end in `_async`."""
 
-    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, spawn: int, count: int) -> None:
-        self._calls = calls
-        self._notes = notes
-        self._blocking = BlockingCalls(calls)
-        self._execution_id = execution_id
-        self._token = token
-        self._spawn = spawn
-        self._count = count
+    def __init__(self, run: Run, entry: child_pb2.JournalEntry) -> None:
+        self._run = run
+        self._calls = run.calls
+        self._blocking = BlockingCalls(run.calls)
+        self._execution_id: int = run.lease["execution_id"]
+        self._spawn = entry.spawn
+        self._count = entry.children.total
+        self._cancel_call = Identity(CANCEL, entry.name)
+        # All the children, if the journal has them. They have then succeeded.
+        self._succeeded = entry.results if len(entry.results) == self._count else None
 
     def __len__(self) -> int:
         return self._count
@@ -49,7 +47,8 @@ class Children(Generic[R_co]):
         A result has the return type of its task. If this process has no task of the child's handler name, the result is
         decoded as by `Client.get_value`.
 
-        Raises ChildFailed at a failed child, unless `skip_failed` is set, and NoResult at an unfinished child.
+        Raises ChildFailed at a failed child, and at an unfinished one if another has failed, unless `skip_failed` is
+        set. Otherwise it raises NoResult at an unfinished child.
         """
         return self._blocking.iterate(self._results(self._blocking, skip_failed))
 
@@ -74,6 +73,7 @@ class Children(Generic[R_co]):
         await self._cancel(self._calls)
 
     async def _results(self, calls: Calls, skip_failed: bool) -> AsyncIterator[Any]:
+        self._run.failures.noticed.add(self._spawn)
         ended = 0
         async for child in self._list(calls, with_results=True):
             if child.state == job_pb2.JOB_STATE_SUCCEEDED:
@@ -83,25 +83,57 @@ class Children(Generic[R_co]):
             elif child.state not in _FAILED_STATES:
                 break
             elif not skip_failed:
-                raise ChildFailed(
-                    f"Child {child.position} ({child.handler}, job {child.job_id}) has failed: {child.error}",
-                    metadata={"job_id": str(child.job_id), "error_class": child.error_class},
-                )
+                raise self._error_for(child)
             ended += 1
         # The list is also short while the cluster is still creating the jobs of a large spawn.
         if ended < self._count:
+            if not skip_failed and (error := await self._first_failure(calls)) is not None:
+                raise error
             raise permanent(NoResult(f"Child {ended} is unfinished: wait for all children before reading results."))
 
+    async def _first_failure(self, calls: Calls) -> ChildFailed | None:
+        # If an earlier run went on to cancel the other children, those have failed too by now. This run must get the
+        # same error as that run.
+        prefers_dead_letter = self._run.journal.find(self._cancel_call) is not None
+        first = None
+        async with aclosing(self._list(calls, failed_only=True)) as failed:
+            async for child in failed:
+                if child.state == job_pb2.JOB_STATE_DEAD_LETTER or not prefers_dead_letter:
+                    return self._error_for(child)
+                first = first or child
+        return None if first is None else self._error_for(first)
+
+    def _error_for(self, child: child_pb2.Child) -> ChildFailed:
+        error = ChildFailed(
+            f"Child {child.position} ({child.handler}, job {child.job_id}) has failed: {child.error}",
+            metadata={"job_id": str(child.job_id), "error_class": child.error_class},
+        )
+        self._run.failures.add_child(error, self._spawn)
+        return error
+
     async def _failed(self, calls: Calls) -> "FailedChildren":
+        self._run.failures.noticed.add(self._spawn)
+        if self._succeeded is not None:
+            return FailedChildren(self, 0)
         return FailedChildren(self, (await self._page(calls, page_size=1)).counts.failed)
 
     async def _cancel(self, calls: Calls) -> None:
-        # A `finally` block around a wait would otherwise cancel the children that the wait is for.
-        self._notes.raise_if_suspended()
-        request = child_pb2.CancelChildrenRequest(execution_id=self._execution_id, token=self._token, spawn=self._spawn)
-        await call_child_service(calls, request)
+        run = self._run
+        # This raises in a `finally` block around a wait, which would otherwise cancel the awaited children.
+        await run.admit(calls)
+        if run.is_strict:
+            refuse_in_step("cancel")
+        run.failures.calls += 1
+        run.failures.noticed.add(self._spawn)
+        if await run.look_up(calls, self._cancel_call) is None:
+            await run.ask(calls, child_pb2.CancelChildrenRequest(**run.lease, spawn=self._spawn))
+            run.recorded(self._cancel_call)
 
-    async def _list(self, calls: Calls, **fields: Any) -> AsyncIterator[child_pb2.Child]:
+    async def _list(self, calls: Calls, **fields: Any) -> AsyncGenerator[child_pb2.Child, None]:
+        if self._succeeded is not None:
+            for child in () if fields.get("failed_only") else self._succeeded:
+                yield child
+            return
         token = ""
         while True:
             page = await self._page(calls, page_size=_PAGE_SIZE, page_token=token, **fields)
@@ -112,7 +144,7 @@ class Children(Generic[R_co]):
 
     async def _page(self, calls: Calls, **fields: Any) -> child_pb2.ListChildrenResponse:
         request = child_pb2.ListChildrenRequest(execution_id=self._execution_id, spawn=self._spawn, **fields)
-        page: child_pb2.ListChildrenResponse = await call_child_service(calls, request)
+        page: child_pb2.ListChildrenResponse = await self._run.ask(calls, request)
         return page
 
 
@@ -143,23 +175,3 @@ class FailedChildren:
         if self._count:
             async for child in self._children._list(calls, failed_only=True):
                 yield from_message(Child, child)
-
-
-async def call_child_service(calls: Calls, request: Message) -> Any:
-    """Calls the method of ChildService that takes this request. A refusal fails the execution permanently."""
-    try:
-        return await calls.ask(partial(_send, request))
-    except DisksNearlyFull as error:
-        # The parent is accepted work, so it must not use up its attempts until an operator has freed space.
-        raise Snooze(_FULL_DISKS_SNOOZE_S, str(error)) from error
-    except RaftschedError as error:
-        error.permanent = is_refusal(error)
-        raise
-
-
-async def _send(request: Message, client: Client) -> Any:
-    if isinstance(request, child_pb2.ListChildrenRequest):
-        # The same client has made the handler's spawns and waits, so the read sees all that they have seen.
-        request.read.CopyFrom(client._read(False))
-    method = type(request).__name__.removesuffix("Request")
-    return await client._call(lambda stubs: getattr(stubs.children, method), request)

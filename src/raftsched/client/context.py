@@ -2,7 +2,8 @@
 
 import json
 import threading
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
@@ -13,6 +14,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.children import Children
 from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
+from raftsched.client.flows.run import Run
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.notes import Notes
@@ -69,7 +71,8 @@ class Context:
     # Why the worker has stopped this execution; None if it has not.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
-    _known_family: "Family | None" = None
+    # Internal to the worker: the run's steps, spawns and waits, created on first use.
+    family: "Family | None" = None
     # Internal to the worker: the attempt's output and progress, created on first use.
     notes: Notes | None = None
     # Internal to the worker: the attempt's isolation scope and current scope in Sentry; see worker/sentry.py.
@@ -109,9 +112,12 @@ class Context:
 
     @property
     def attempt(self) -> int:
-        """The attempt number, starting at 1. A failure increments it, but a lost lease does not."""
+        """The attempt number, starting at 1. A failure increments it, but a lost lease does not.
+
+        It returns to 1 during a run, when a new step succeeds and at a new spawn or wait.
+        """
         attempts = self._block.attempts
-        return attempts[self._index] if attempts else 1
+        return attempts[self._index] if attempts and not (self.notes and self.notes.has_reset_attempts) else 1
 
     @property
     def max_attempts(self) -> int:
@@ -197,9 +203,16 @@ class Context:
         return await self._family().spawn(self._calls, jobs, key)
 
     def wait(
-        self, *, timeout: timedelta | float | None = None, fail_fast: bool = False, signal: str | None = None
+        self,
+        *,
+        timeout: timedelta | float | None = None,
+        fail_fast: bool = False,
+        signal: str | None = None,
+        allow_failures: bool = False,
     ) -> Any:
-        """Waits until the children that were spawned so far have ended, with or without success, or for a signal.
+        """Waits until the children that were spawned so far have ended, or for a signal.
+
+        In a strict handler, it raises ChildFailed if a child has failed that no earlier wait has reported.
 
         **The code before a wait runs again.** A wait that is not over leaves the handler, by raising Suspended, and
         frees its slot. Afterwards the handler starts from its beginning, and this call returns. See `step`.
@@ -211,11 +224,12 @@ class Context:
         Args:
             timeout: Raises WaitTimeout this long after the wait began, as a timedelta or in seconds. The children keep
                 running. Default: none.
-            fail_fast: Returns as soon as one child has failed.
+            fail_fast: Ends the wait as soon as one child has failed.
             signal: Waits for the signal of this name instead of children, and returns its value; see `Client.signal`.
+            allow_failures: Raises no ChildFailed. Read the failures with `Children.failed`.
         """
         calls = BlockingCalls(self._calls)
-        return calls.wait(self._family().wait(calls, timeout, fail_fast, signal))
+        return calls.wait(self._family().wait(calls, timeout, fail_fast, signal, allow_failures))
 
     async def wait_async(
         self,
@@ -223,19 +237,67 @@ class Context:
         timeout: timedelta | float | None = None,  # noqa: ASYNC109
         fail_fast: bool = False,
         signal: str | None = None,
+        allow_failures: bool = False,
     ) -> Any:
         """The awaitable form of `wait`."""
-        return await self._family().wait(self._calls, timeout, fail_fast, signal)
+        return await self._family().wait(self._calls, timeout, fail_fast, signal, allow_failures)
+
+    def wait_any(self, *signals: str, timeout: timedelta | float | None = None) -> tuple[str, Any]:
+        """Waits like `wait` for whichever of the signals comes first, and returns its name and its value."""
+        calls = BlockingCalls(self._calls)
+        return calls.wait(self._family().wait_any(calls, timeout, signals))
+
+    async def wait_any_async(
+        self,
+        *signals: str,
+        timeout: timedelta | float | None = None,  # noqa: ASYNC109
+    ) -> tuple[str, Any]:
+        """The awaitable form of `wait_any`."""
+        return await self._family().wait_any(self._calls, timeout, signals)
+
+    def patched(self, name: str) -> bool:
+        """Says whether this execution takes the new branch of a change to the handler's code.
+
+            if context.patched("fraud-check"):
+                context.step("check", check, order)
+
+        It is false for an execution that had passed this point before the change, and the same in all later runs.
+        """
+        calls = BlockingCalls(self._calls)
+        return calls.wait(self._family().patched(calls, name))
+
+    async def patched_async(self, name: str) -> bool:
+        """The awaitable form of `patched`."""
+        return await self._family().patched(self._calls, name)
+
+    @overload
+    def end_early(self) -> None: ...
+    @overload
+    def end_early(self, value: R) -> R: ...
+    def end_early(self, value: Any = None) -> Any:
+        """Lets the handler return without repeating the calls of its earlier runs: `return context.end_early(value)`.
+
+        It returns its argument. The execution still does not end before its children have.
+        """
+        if self.family is not None:
+            self.family.run.ends_early = True
+        return value
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function, and remembers its result under `name`. Later runs of the handler only get that result.
 
-        The result is stored as JSON of up to 64 KiB, and has the type of the function's return annotation. As with
-        `dedup`, the function runs again if it raises, or if the worker dies before the result is stored. It must not
-        spawn or wait.
+        The result is stored as JSON of up to 64 KiB, and has the type of the function's return annotation. Without an
+        annotation, it keeps its own type in a strict handler, and otherwise becomes plain JSON. A result that cannot be
+        stored fails the execution permanently, and a replay continues with None.
+
+        If the handler catches the function's error and goes on to another step, spawn or wait, later runs get that
+        error without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.
+
+        The function runs again after any other error, or if the worker dies before the result is stored. It must not
+        spawn or wait. No step begins after a cancel, and a draining worker leaves a new step to another worker.
         """
         calls = BlockingCalls(self._calls)
-        return cast(R, calls.wait(self._family().step(calls, name, partial(function, *args, **kwargs))))
+        return cast(R, calls.wait(self._family().steps.call(calls, name, partial(function, *args, **kwargs))))
 
     @overload
     async def step_async(
@@ -244,25 +306,54 @@ class Context:
     @overload
     async def step_async(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
     async def step_async(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """The awaitable form of `step`. The function may be async, and runs on the event loop in either case."""
-        return await self._family().step(self._calls, name, partial(function, *args, **kwargs))
+        """The awaitable form of `step`. The function may be async, and runs on the event loop in either case.
+
+        If `asyncio.timeout` or `asyncio.wait_for` cancels the step, its error is remembered as a TimeoutError.
+        """
+        return await self._family().steps.call(self._calls, name, partial(function, *args, **kwargs))
 
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
         # The import is lazy because it loads the code of tasks, which a plain client does not need.
         from raftsched.client.family import Family
 
-        return self._known_family or vars(self).setdefault(
-            "_known_family",
+        return self.family or vars(self).setdefault(
+            "family",
             Family(
-                self._calls,
-                self.open_notes(),
-                execution_id=self.execution_id,
-                token=self.token,
+                Run(self._block, self._index, self.open_notes()),
                 namespace=self.namespace,
                 idempotency_key=self.idempotency_key,
+                stopped=lambda: None if self.stop_reason is None else ExecutionStopped(self.stop_reason),
             ),
         )
+
+    async def begin_run(self) -> None:
+        """Internal to the worker: reads the journal, if it has entries. Call it before the handler."""
+        if self.execution_id in self._block.journaled:
+            await self._family().run.read_journal()
+            self.raise_if_cancelled()
+
+    async def conclude_run(self, error: BaseException | None, calls: Calls | None = None) -> BaseException | None:
+        """Internal to the worker: takes the handler's exception, or None after a return, and returns what to report."""
+        if isinstance(error, GeneratorExit):
+            return error
+        if self.family is not None and self.stop_reason in (None, StopReason.CANCELLED):
+            return await self.family.run.conclude(calls or self._calls, error)
+        return self.suspension or error
+
+    @contextmanager
+    def concluding(self) -> Iterator[None]:
+        """Internal to the worker: surrounds a blocking handler, and raises what `conclude_run` returns."""
+        calls = BlockingCalls(self._calls)
+        try:
+            yield
+        except BaseException as error:
+            if (ending := calls.wait(self.conclude_run(error, calls))) is error:
+                raise
+        else:
+            ending = calls.wait(self.conclude_run(None, calls))
+        if ending is not None:
+            raise ending
 
     @property
     def suspension(self) -> Suspended | None:

@@ -102,9 +102,12 @@ class BlockingCalls:
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
 
-    async def ask(self, call: ClientCall[T]) -> T:
+    def refuse_event_loop(self) -> None:
         if asyncio._get_running_loop() is not None:
             raise PermanentError("this call would block the event loop: use the method that ends in _async")
+
+    async def ask(self, call: ClientCall[T]) -> T:
+        self.refuse_event_loop()
         return self._calls.wait(self._calls.ask(call))
 
     def wait(self, call: Awaitable[T]) -> T:
@@ -132,7 +135,6 @@ class Dedup:
         execution_id: int,
         token: int,
         keep: timedelta | float | None,
-        keep_while_unfinished: bool = False,
     ) -> None:
         self.key = key
         # True if an earlier attempt has completed the key. The work is then already done, and `result` holds its
@@ -145,7 +147,6 @@ class Dedup:
         self._execution_id = execution_id
         self._token = token
         self._keep = keep
-        self._keep_while_unfinished = keep_while_unfinished
 
     async def __aenter__(self) -> Self:
         return self._entered(await self._claim())
@@ -187,7 +188,6 @@ class Dedup:
             execution_id=self._execution_id,
             token=self._token,
             keep=self._keep,
-            keep_while_unfinished=self._keep_while_unfinished,
         )
         return await self._calls.ask(claim)
 

@@ -417,6 +417,13 @@ class ChildFailed(JobFailed):
     permanent = True
 
 
+class JournalMismatch(RaftschedError):
+    """A strict handler has left the path of its earlier runs; `metadata["position"]` names the entry that it missed."""
+
+    default_reason = "JOURNAL_MISMATCH"
+    permanent = True
+
+
 class WaitTimeout(NoResult, TimeoutError):
     """The wait timed out before the job had a result. The job itself continues."""
 

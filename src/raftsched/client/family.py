@@ -1,173 +1,183 @@
-"""The spawns, waits and remembered steps of one run of a handler. `Context` documents them for users.
+"""The spawns, waits and patches of one run of a handler. `Context` documents them for users."""
 
-Each operation is one coroutine. An async handler awaits it, and any other handler runs it through `BlockingCalls`, so
-the handler's own iterables and functions always run in the handler's thread or process.
-"""
-
-import inspect
 import itertools
-import threading
 from collections import Counter
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
-from raftsched.client.children import Children, call_child_service
-from raftsched.client.dedup import BlockingCalls, Calls, Dedup
-from raftsched.client.errors import InvalidField, WaitTimeout, permanent
+from raftsched.client.children import Children
+from raftsched.client.dedup import Calls
+from raftsched.client.errors import ChildFailed, InvalidField, WaitTimeout, permanent
+from raftsched.client.flows.journal import PATCH, SPAWN, WAIT, Identity
+from raftsched.client.flows.run import Run, check_name, checking
+from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import build, counted_from, set_duration
 from raftsched.client.messages.results import decoder_of, with_encoding
-from raftsched.client.notes import Notes
-from raftsched.client.outcomes import PermanentError
-from raftsched.client.tasks.body import result_codec
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.values import JobSpec
 from raftsched.v1 import child_pb2, job_pb2
+from raftsched.v1.child_pb2 import JournalEntry
 
 # The limits of one SpawnChildrenRequest; see child.proto.
 PAGE_JOBS = 1_000
 _PAGE_BYTES = 1024 * 1024
-# A step's dedup key has at most 200 characters, and begins with the idempotency key.
-_MAX_STEP_NAME_LENGTH = 150
-
-_in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
 
 
 class Family:
     """What one run of a handler has spawned and waited for. A handler's threads and asyncio tasks share it.
 
-    Every run starts with an empty Family, and rebuilds it from the cluster's responses. A handler that repeats its
-    calls in the same order therefore sends the same requests, by which the cluster recognizes each wait.
-
-    Invariant: once a wait has suspended this run, which `notes.wait` records, every operation raises Suspended.
-
-    Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
-    would abandon the other operation halfway.
+    Every run starts with an empty Family, and rebuilds it from the journal and the cluster's responses. A handler that
+    repeats its calls in the same order therefore gives each wait the same identity.
     """
 
     def __init__(
-        self, calls: Calls, notes: Notes, *, execution_id: int, token: int, namespace: str, idempotency_key: str
+        self, run: Run, *, namespace: str, idempotency_key: str, stopped: Callable[[], Exception | None]
     ) -> None:
-        self._calls = calls
-        self._notes = notes
-        self._lease: dict[str, Any] = {"execution_id": execution_id, "token": token}
+        self.run = run
+        self.steps = Steps(run, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
         self._namespace = namespace
-        self._idempotency_key = idempotency_key
         self._uploads = itertools.count(1)
-        # Guards the three fields below.
-        self._lock = threading.Lock()
-        # The number of operations in progress, by kind: "spawn", "step" or "wait".
-        self._running: Counter[str] = Counter()
-        # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
-        self._used: set[tuple[str, str | None]] = set()
-        # The highest spawn number so far.
+        # The spawns by number, and the highest number. They change under `run.lock`.
+        self._spawns: dict[int, Children[Any]] = {}
         self._through_spawn = 0
         # `_through_spawn` at the last wait that saw all its children end.
         self._after_spawn = 0
-        # The number of waits that got an outcome, by their `through_spawn`, `fail_fast` and `signal`.
-        self._waits: Counter[tuple[int, bool, str]] = Counter()
+        # The number of waits that got an outcome, by their identity without its `repeat`.
+        self._waits: Counter[Identity] = Counter()
+        self._patches: dict[str, bool] = {}
 
     async def spawn(self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> Children[Any]:
-        with _checking():
+        run = self.run
+        with checking():
             if not isinstance(jobs, Iterable | AsyncIterable):
                 raise InvalidField("must be an iterable; put a single call in a list", field="jobs")
-            page_of = partial(build, child_pb2.SpawnChildrenRequest, **self._lease, key=key, upload=next(self._uploads))
+            page_of = partial(build, child_pb2.SpawnChildrenRequest, **run.lease, key=key, upload=next(self._uploads))
             probe = page_of()
-        with self._operation("spawn", key):
-            response: child_pb2.SpawnChildrenResponse = await call_child_service(calls, probe)
-            if not response.spawn:
-                offset = 0
-                async for page, is_last in self._pages(jobs):
-                    request = page_of(offset=offset, last=is_last)
-                    request.jobs.extend(page.jobs)
-                    with counted_from(offset):
-                        response = await call_child_service(calls, request)
-                    offset += len(page.jobs)
-            with self._lock:
-                self._through_spawn = max(self._through_spawn, response.spawn)
-        return Children(self._calls, self._notes, **self._lease, spawn=response.spawn, count=response.count)
+        await run.admit(calls)
+        with run.operation("spawn", key) as operation:
+            if (entry := await run.look_up(calls, call := Identity(SPAWN, probe.key))) is None:
+                probe.concurrent = operation.is_concurrent and run.has_journal
+                response: child_pb2.SpawnChildrenResponse = await run.ask(calls, probe)
+                if not response.spawn:
+                    offset = 0
+                    async for page, is_last in self._pages(jobs):
+                        request = page_of(offset=offset, last=is_last)
+                        request.concurrent = operation.is_concurrent and run.has_journal
+                        request.jobs.extend(page.jobs)
+                        with counted_from(offset):
+                            response = await run.ask(calls, request)
+                        offset += len(page.jobs)
+                run.recorded(call)
+                entry = JournalEntry(name=key, spawn=response.spawn)
+                entry.children.total = response.count
+            with run.lock:
+                children = self._spawns[entry.spawn] = Children[Any](run, entry)
+                self._through_spawn = max(self._through_spawn, entry.spawn)
+        return children
 
-    async def wait(self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signal: str | None) -> Any:
-        with self._operation("wait"):
-            with _checking():
-                if signal == "":
-                    raise InvalidField("must not be empty; leave it out to wait for children", field="signal")
-                request = build(child_pb2.CheckWaitRequest, **self._lease, fail_fast=fail_fast, signal=signal or "")
-                if not signal:
-                    request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
-                identity = request.through_spawn, request.fail_fast, request.signal
-                request.repeat = self._waits[identity]
-                if limit is not None:
-                    # A negative timeout is valid: a handler may compute it from a deadline that has passed by a later
-                    # run.
-                    set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
-            response: child_pb2.CheckWaitResponse = await call_child_service(calls, request)
-            self._waits[identity] += 1
-            counts = response.children
-            awaited = f"the signal {signal!r}" if signal else f"{counts.unfinished:,} of {counts.total:,} children"
-            if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
-                self._notes.set_wait(f"waits for {awaited if signal else 'its children'}")
-                self._notes.raise_if_suspended()
-            if response.outcome == child_pb2.WAIT_OUTCOME_TIMED_OUT:
-                raise permanent(WaitTimeout(f"The wait for {awaited} has timed out."))
-            if signal:
-                return decoder_of(object)(with_encoding(response.value, response.encoding))
-            if not counts.unfinished:
+    async def wait(
+        self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signal: str | None, allow_failures: bool
+    ) -> Any:
+        if signal == "":
+            raise permanent(InvalidField("must not be empty; leave it out to wait for children", field="signal"))
+        entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
+        if allow_failures:
+            self.run.failures.noticed.update(entry.failed_spawns)
+        elif self.run.is_strict and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
+            raise await self._first_failure(calls, entry)
+        return _signal_value(entry) if signal else None
+
+    async def wait_any(
+        self, calls: Calls, limit: timedelta | float | None, signals: tuple[str, ...]
+    ) -> tuple[str, Any]:
+        if not signals or not all(isinstance(name, str) and name for name in signals):
+            raise permanent(InvalidField("give one or more names, each as an argument of its own", field="signals"))
+        if len(signals := tuple(dict.fromkeys(signals))) > 1:
+            self.run.require_journal("A wait for several signals")
+        entry = await self._wait(calls, limit, False, signals)
+        return entry.signal or signals[0], _signal_value(entry)
+
+    async def patched(self, calls: Calls, name: str) -> bool:
+        """Applies rule J8."""
+        run, call = self.run, Identity(PATCH, name)
+        check_name(name)
+        await run.admit(calls)
+        run.require_journal("A patch")
+        if name in self._patches:
+            return self._patches[name]
+        applies = run.journal.find(call) is not None or not run.journal.has_entries_ahead
+        if applies and await run.look_up(calls, call) is None:
+            applies = (await run.ask(calls, child_pb2.AmendJournalRequest(**run.lease, patch=name))).patched
+            if applies:
+                run.recorded(call)
+        return self._patches.setdefault(name, applies)
+
+    async def _wait(
+        self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
+    ) -> JournalEntry:
+        """Returns the entry of a wait that is over. Raises Suspended or WaitTimeout."""
+        run = self.run
+        await run.admit(calls)
+        with run.operation("wait"):
+            request = self._wait_request(limit, fail_fast, signals)
+            first = Identity(WAIT, through_spawn=request.through_spawn, fail_fast=request.fail_fast, signals=signals)
+            request.repeat = self._waits[first]
+            call = first._replace(repeat=request.repeat)
+            entry = await run.look_up(calls, call) or await self._check_wait(calls, request, signals)
+            self._waits[first] += 1
+            run.failures.add_wait(entry.failed_spawns)
+            counts = entry.children
+            if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
+                awaited = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
+                run.failures.add_timeout(error := permanent(WaitTimeout(f"The wait for {awaited} has timed out.")))
+                raise error
+            if not signals and not counts.unfinished:
                 self._after_spawn = request.through_spawn
-            return None
+            return entry
 
-    async def step(self, calls: Calls, name: str, function: "partial[Any]") -> Any:
-        is_blocking = isinstance(calls, BlockingCalls)
-        with _checking():
-            if not isinstance(name, str) or not 0 < len(name) <= _MAX_STEP_NAME_LENGTH:
-                raise InvalidField(f"must be a string of 1 to {_MAX_STEP_NAME_LENGTH} characters", field="name")
-            codec = result_codec(function.func)
-        key = f"{self._idempotency_key}/step/{name}"
-        once = Dedup(calls, key=key, namespace=self._namespace, **self._lease, keep=None, keep_while_unfinished=True)
-        with self._operation("step", name):
-            async with once:
-                if not once.done:
-                    outside = _in_step.set(True)
-                    try:
-                        value = function()
-                        if inspect.isawaitable(value) and not is_blocking:
-                            value = await value
-                    finally:
-                        _in_step.reset(outside)
-                    once.result = codec.encode_result(value) or b"null"
-        # The first run decodes the stored value too, so that every run continues with an equal one.
-        return codec.decode_result(bytes(once.result))
+    def _wait_request(
+        self, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
+    ) -> child_pb2.CheckWaitRequest:
+        with checking():
+            signal, *others = signals or ("",)
+            request = build(
+                child_pb2.CheckWaitRequest, **self.run.lease, fail_fast=fail_fast, signal=signal, other_signals=others
+            )
+            if limit is not None:
+                # A negative timeout is valid: a handler may compute it from a deadline that has passed by a later run.
+                set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
+        if not signals:
+            request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
+        if self.run.has_journal:
+            request.strict = self.run.is_strict
+        return request
 
-    @contextmanager
-    def _operation(self, kind: str, name: str | None = None) -> Iterator[None]:
-        """Enforces the class's invariants, and reserves the key or name. An operation that raises may be repeated."""
-        with self._lock:
-            self._notes.raise_if_suspended()
-            if kind != "step" and _in_step.get():
-                raise PermanentError(f"a step cannot {kind}, because later runs skip the step: {kind} after it")
-            if self._running["wait"] or (kind == "wait" and self._running.total()):
-                raise PermanentError("a wait cannot run beside another wait, spawn or step: call them in turn")
-            if name is not None and (kind, name) in self._used:
-                word = "key" if kind == "spawn" else "name"
-                raise PermanentError(
-                    f"this run already has a {kind} with the {word} {name!r}. Only the first {kind} for a {word} takes"
-                    f" effect, so give each its own {word}, such as f'page-{{number}}'"
-                )
-            self._used.add((kind, name))
-            self._running[kind] += 1
-        try:
-            yield
-        except BaseException:
-            self._used.discard((kind, name))
-            raise
-        finally:
-            with self._lock:
-                self._running[kind] -= 1
+    async def _check_wait(
+        self, calls: Calls, request: child_pb2.CheckWaitRequest, signals: tuple[str, ...]
+    ) -> JournalEntry:
+        response: child_pb2.CheckWaitResponse = await self.run.ask(calls, request)
+        if response.HasField("entry"):
+            self.run.recorded(Identity.of(response.entry))
+        if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
+            self.run.suspend(f"waits for {_named(signals) or 'its children'}")
+        # Without a journal, the entry is empty.
+        entry = response.entry
+        entry.value, entry.encoding = response.value, response.encoding
+        entry.children.CopyFrom(response.children)
+        if response.outcome == child_pb2.WAIT_OUTCOME_TIMED_OUT:
+            entry.outcome = child_pb2.JOURNAL_OUTCOME_TIMED_OUT
+        return entry
+
+    async def _first_failure(self, calls: Calls, wait: JournalEntry) -> ChildFailed:
+        for spawn in wait.failed_spawns:
+            children = self._spawns.get(spawn)
+            if children is not None and (error := await children._first_failure(calls)) is not None:
+                return error
+        return ChildFailed("A child had failed when this wait ended.")
 
     async def _pages(
         self, jobs: Iterable[Any] | AsyncIterable[Any]
@@ -175,7 +185,7 @@ class Family:
         """Yields the jobs in pages, each with whether it is the last."""
         batcher = Batcher(self._namespace, max_jobs=PAGE_JOBS, max_bytes=_PAGE_BYTES)
         async for job in jobs if isinstance(jobs, AsyncIterable) else _each(jobs):
-            with _checking():
+            with checking():
                 full = batcher.add(self._spec_of(job))
             if full is not None:
                 yield full, False
@@ -193,14 +203,12 @@ class Family:
         return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)
 
 
-@contextmanager
-def _checking() -> Iterator[None]:
-    """Makes an invalid argument fail the execution permanently, as the cluster's refusals do."""
-    try:
-        yield
-    except InvalidField as error:
-        error.permanent = True
-        raise
+def _named(signals: tuple[str, ...]) -> str:
+    return f"the signal {' or '.join(map(repr, signals))}" if signals else ""
+
+
+def _signal_value(wait: JournalEntry) -> Any:
+    return decoder_of(object)(with_encoding(wait.value, wait.encoding))
 
 
 def _is_negative(duration: object) -> bool:

@@ -3,7 +3,6 @@
 import math
 
 from raftsched import masking
-from raftsched.client.outcomes import Suspended
 from raftsched.v1 import worker_pb2
 
 # See Note in worker.proto.
@@ -35,6 +34,8 @@ class Notes:
     # What the execution waits for, once a wait has suspended it; never cleared. The worker then reports the wait,
     # however the handler ends. It is kept here because the worker's hot path checks for notes anyway.
     wait = ""
+    # Whether the cluster has reset the execution's attempts during this run.
+    has_reset_attempts = False
 
     def write(self, text: str) -> None:
         # Keep more than fits, so that `_truncated` notices that the beginning was cut, and recognizes a secret that
@@ -48,9 +49,8 @@ class Notes:
     def set_wait(self, wait: str) -> None:
         self.wait = wait
 
-    def raise_if_suspended(self) -> None:
-        if self.wait:
-            raise Suspended(self.wait)
+    def reset_attempts(self) -> None:
+        self.has_reset_attempts = True
 
     def take_interim(self, now_s: float) -> worker_pb2.Note | None:
         """Returns a note with a running handler's progress.

@@ -43,7 +43,20 @@ class Suspended(BaseException):
 
     It is not an Exception, so `except Exception` lets it pass. If a handler catches it anyway, the execution still
     waits, and whatever the handler then returns or raises is ignored.
+
+    A step raises it too, if the handler must continue in another run, for example because its worker is stopping.
     """
+
+
+class StepFailed(Exception):
+    """A step's error from an earlier run, which cannot be rebuilt exactly. `error_class` names the original class.
+
+    The error is also an instance of the original class or, if that is not loaded, of its nearest loaded base.
+    """
+
+    def __init__(self, message: str = "", error_class: str = "") -> None:
+        self.error_class = error_class
+        super().__init__(message)
 
 
 def _reduced(error: Exception) -> tuple[Any, ...]:

@@ -25,6 +25,7 @@ class Ran:
     handler: str
     job_id: int
     execution_id: int
+    # The attempt's number when the handler started.
     attempt: int
     scheduled_for: datetime
     # When the attempt ran, by the cluster's clock. For a retry, this is later than `scheduled_for`.
@@ -50,6 +51,7 @@ class HandlerCall:
 
     def __init__(self, handler: Handler, context: Context) -> None:
         self.context = context
+        self.attempt = context.attempt
         self.is_async = handler.mode is Mode.ASYNC
         self.returned: object = None
         # The exception that the handler raised, or None. It starts as a cancellation, because a test that is

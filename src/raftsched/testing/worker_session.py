@@ -143,11 +143,14 @@ class WorkerSession:
         if failure is not None and not failure.snooze:
             is_handlers = call.error is not None and not isinstance(call.error, asyncio.CancelledError)
             error = call.error if is_handlers else HandlerFailed(failure.error)
+            # The test runner's own exceptions, which are no Exception, must reach the test.
+            if context.family is not None and context.stop_reason is None and isinstance(error, Exception):
+                error = context.family.run.ending or error
         return Ran(
             handler=context.handler,
             job_id=context.job_id,
             execution_id=context.execution_id,
-            attempt=context.attempt,
+            attempt=call.attempt,
             scheduled_for=context.scheduled_for,
             time=EPOCH + timedelta(milliseconds=self._node.now_ms),
             payload=context.payload,

@@ -24,6 +24,7 @@ class LeaseBlock:
         *,
         received_ms: int,
         settings: Mapping[int, worker_pb2.JobKind] | None = None,
+        is_strict: bool = False,
     ) -> None:
         self.batch = batch
         self.token = batch.token
@@ -32,6 +33,9 @@ class LeaseBlock:
         self.settings = settings or dict(enumerate(batch.kinds))
         self.settings_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
+        # The ids of the executions whose journals have entries.
+        self.journaled = frozenset(batch.journal_entries)
+        self._is_strict = is_strict
         # When the block arrived, by the wall clock.
         self.received_ms = received_ms
         self.calls: Calls | None = None
@@ -68,6 +72,10 @@ class LeaseBlock:
     def settings_of(self, index: int) -> worker_pb2.JobKind:
         return self.settings[self.settings_indexes[index] if self.settings_indexes else 0]
 
+    def is_strict(self, _index: int, /) -> bool:
+        """Whether the execution's handler is strict."""
+        return self._is_strict
+
     def tenant(self, index: int) -> str:
         tenants = self.batch.tenants
         return tenants[index] if tenants else self.settings_of(index).tenant
@@ -103,6 +111,8 @@ class LeaseBlock:
             traces=[trace] if (trace := self.trace(index)) else [],
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
             progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
+            has_journals=batch.has_journals,
+            journal_entries={self.ids[index]: count} if (count := batch.journal_entries.get(self.ids[index])) else {},
         )
 
     def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:

@@ -81,6 +81,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
+        strict: bool = False,
         **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
@@ -92,6 +93,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
+        strict: bool = False,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.
@@ -109,6 +111,7 @@ class TaskApp(Origin):
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
             keep_success_output: Stores the output of successful attempts too; see `handler`.
+            strict: Fails a run that leaves its journal or ignores a failed child; see `handler`.
             settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
                 takes a function with the task's parameters, which returns the job key of each send.
         """
@@ -120,7 +123,9 @@ class TaskApp(Origin):
                 raise InvalidField("a task has no self or cls: use a function, and send it an id", field="function")
             body, queue = Body(function, name or default_name(function)), settings.get("queue") or self._task_queue
             task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
-            self._add_task(body, queue, process=process, inline=inline, keep_success_output=keep_success_output)
+            self._add_task(
+                body, queue, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
+            )
             self._tasks[task.name] = task
             if task.schedule is not None:
                 self._schedule_added()
@@ -195,7 +200,9 @@ class TaskApp(Origin):
             connection = connection._replace(credentials=None)
         return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
 
-    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool) -> None:
+    def _add_task(
+        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool
+    ) -> None:
         """Registers the task's handler."""
         raise NotImplementedError
 

@@ -69,8 +69,8 @@ class Body:
         return self.function(*bound.args, **bound.kwargs)
 
 
-def result_codec(function: Callable[..., Any]) -> "Codec":
-    """Returns a codec for the function's return annotation, whatever its parameters are. Raises InvalidField."""
+def return_annotation(function: Callable[..., Any]) -> tuple[Any, str]:
+    """Returns the function's return type, whatever its parameters are, and its name. Raises InvalidField."""
     function = inspect.unwrap(function)
     name = getattr(function, "__qualname__", type(function).__name__)
     annotation = getattr(function, "__annotations__", {}).get("return", Any)
@@ -78,11 +78,16 @@ def result_codec(function: Callable[..., Any]) -> "Codec":
         hints = typing.get_type_hints(_returning(annotation), getattr(function, "__globals__", {}), include_extras=True)
     except NameError as error:
         raise InvalidField(f"the return type of {name} is needed at run time: {error}", field="function") from None
+    return hints["return"], name
+
+
+def result_codec(annotation: Any, name: str) -> "Codec":
+    """Returns a codec for results of this type, from the function `name`. Raises InvalidField."""
     try:
-        hash(hints["return"])
+        hash(annotation)
     except TypeError:
-        return _result_codec.__wrapped__(hints["return"], name)
-    return _result_codec(hints["return"], name)
+        return _result_codec.__wrapped__(annotation, name)
+    return _result_codec(annotation, name)
 
 
 @functools.lru_cache(maxsize=256)

@@ -2,6 +2,7 @@
 
 import copy
 import functools
+import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
@@ -28,6 +29,9 @@ _JSON = "application/json"
 # A job with a running execution has one of these states only if it is to run again.
 _RUNS_AGAIN = (JobState.SCHEDULED, JobState.BLOCKED, JobState.PAUSED)
 
+# The newest task of each name, for the handles that steps have stored.
+_defined: "weakref.WeakValueDictionary[str, Task[..., Any]]" = weakref.WeakValueDictionary()
+
 
 class Task(Generic[P, R_co]):
     """A function that runs as a job, created by `Worker.task`. Calling it directly runs the function in the caller."""
@@ -46,6 +50,7 @@ class Task(Generic[P, R_co]):
         # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
         known_tasks[self.name] = body
+        _defined[self.name] = self
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -327,6 +332,21 @@ class _OneTasksClient:
         if job.handler != self._handler:
             raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
         return job
+
+
+def handle_parts(sent: Sent[Any]) -> tuple[int | None, str, bool]:
+    """Returns the arguments for `handle_from`. A job that is still deferred has no id."""
+    is_deferred = sent._outgoing.job_ids is None
+    return None if is_deferred else sent.job_id, sent._task.name, is_deferred or sent.is_new
+
+
+def handle_from(job_id: int | None, task_name: str, is_new: bool) -> Sent[Any]:
+    """Rebuilds a handle that a step has stored. Raises InvalidField if this process lacks its task."""
+    if (task := _defined.get(task_name)) is None:
+        raise InvalidField(f"the task {task_name} is not defined: import it outside the step", field="result")
+    outgoing = Outgoing((), "", task._origin)
+    outgoing.job_ids, outgoing.merged = None if job_id is None else [job_id], set() if is_new else {0}
+    return Sent(task, outgoing, 0)
 
 
 def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:

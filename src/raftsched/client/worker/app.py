@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, RaftschedError
@@ -215,7 +215,13 @@ class Worker(TaskApp):
         )
 
     def handler(
-        self, name: str, *, process: bool = False, inline: bool = False, keep_success_output: bool = False
+        self,
+        name: str,
+        *,
+        process: bool = False,
+        inline: bool = False,
+        keep_success_output: bool = False,
+        strict: bool = False,
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
@@ -236,6 +242,9 @@ class Worker(TaskApp):
         The end of what a failed attempt logged and printed is stored. `keep_success_output=True` stores it for a
         successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
 
+        Use `strict=True` for a handler with steps, spawns or waits. A run that leaves the path of the earlier runs then
+        fails with JournalMismatch, and a wait raises ChildFailed for a failed child. Otherwise both cause a warning.
+
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
 
         Under a decorator that catches exceptions, declare both arguments. The worker first calls the wrapper with both,
@@ -246,20 +255,29 @@ class Worker(TaskApp):
         self._handlers.check_name(name)
 
         def register(function: F) -> F:
-            self._handlers.add(name, function, process=process, inline=inline, keep_success_output=keep_success_output)
+            self._handlers.add(
+                name, function, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
+            )
             return function
 
         return register
 
-    def fallback(self, function: F) -> F:
+    @overload
+    def fallback(self, function: F, *, strict: bool = False) -> F: ...
+    @overload
+    def fallback(self, *, strict: bool = False) -> Callable[[F], F]: ...
+    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool = False) -> Any:
         """Registers the decorated function for every handler name that has no handler of its own.
 
         `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises
-        InvalidField if there is a fallback already, and RuntimeError while the worker is serving.
+        InvalidField if there is a fallback already, and RuntimeError while the worker is serving. For `strict`, see
+        `handler`.
         """
+        if function is None:
+            return partial(self.fallback, strict=strict)
         if self._loop is not None:
             raise RuntimeError("register the fallback before the worker serves")
-        self._handlers.set_fallback(function)
+        self._handlers.set_fallback(function, strict=strict)
         return function
 
     def middleware(self, middleware: M) -> M:
@@ -434,8 +452,12 @@ class Worker(TaskApp):
         else:
             loop.call_soon_threadsafe(event.set)
 
-    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool) -> None:
-        self._handlers.add_task(body, process=process, inline=inline, keep_success_output=keep_success_output)
+    def _add_task(
+        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool
+    ) -> None:
+        self._handlers.add_task(
+            body, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
+        )
         self._add_queue(queue)
 
     def _add_queue(self, queue: str) -> None:

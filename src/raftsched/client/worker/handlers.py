@@ -44,6 +44,7 @@ class Handler:
     process_hooks: tuple[Hook, ...] = ()
     # Whether the output of a successful attempt is stored too.
     keep_success_output: bool = False
+    is_strict: bool = False
 
 
 class HandlerRegistry:
@@ -104,7 +105,14 @@ class HandlerRegistry:
             raise InvalidField(f"there is a handler {name!r} already", field="name")
 
     def add(
-        self, name: str, function: Callable[..., Any], *, process: bool, inline: bool, keep_success_output: bool = False
+        self,
+        name: str,
+        function: Callable[..., Any],
+        *,
+        process: bool,
+        inline: bool,
+        keep_success_output: bool = False,
+        strict: bool = False,
     ) -> None:
         """Registers a handler. Raises InvalidField for a bad name, or a function that cannot run in the chosen mode."""
         self.check_name(name)
@@ -114,14 +122,21 @@ class HandlerRegistry:
             with_two_arguments(function, is_async=mode is Mode.ASYNC),
             mode,
             keep_success_output=keep_success_output,
+            is_strict=strict,
         )
 
-    def add_task(self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False) -> None:
+    def add_task(
+        self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False, strict: bool = False
+    ) -> None:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
         mode = _mode(body.function, process=process, inline=inline)
         self._handlers[body.name] = Handler(
-            body.name, body.arun if mode is Mode.ASYNC else body.run, mode, keep_success_output=keep_success_output
+            body.name,
+            body.arun if mode is Mode.ASYNC else body.run,
+            mode,
+            keep_success_output=keep_success_output,
+            is_strict=strict,
         )
 
     def add_middleware(self, middleware: Middleware) -> None:
@@ -148,12 +163,12 @@ class HandlerRegistry:
                     field="process",
                 ) from None
 
-    def set_fallback(self, function: Callable[..., Any]) -> None:
+    def set_fallback(self, function: Callable[..., Any], *, strict: bool = False) -> None:
         """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""
         if self._fallback is not None:
             raise InvalidField("this worker has a fallback already", field="function")
         mode = _mode(function, process=False, inline=False)
-        self._fallback = Handler("*", with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
+        self._fallback = Handler("*", with_two_arguments(function, is_async=mode is Mode.ASYNC), mode, is_strict=strict)
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """Returns the handler for each name, wrapped in the middleware.

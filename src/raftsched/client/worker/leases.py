@@ -75,6 +75,8 @@ class HeldLeaseBlock(LeaseBlock):
         self.next = 0
         # Indexes of the executions that will never start here: released, cancelled or duplicate ones.
         self.dropped: set[int] = set()
+        # By index: what the pool calls when a stopped handler has ended, if the cluster waits for that (rule W48).
+        self.on_stopped: dict[int, Callable[[], None]] = {}
         # The number of executions that the worker is still responsible for. An execution is resolved when the cluster
         # confirms its result, or when it is dropped or its lease is lost.
         self.unresolved = self.count
@@ -93,6 +95,9 @@ class HeldLeaseBlock(LeaseBlock):
 
     def handler(self, index: int) -> Handler:
         return self.handlers[self.settings_indexes[index] if self.settings_indexes else 0]
+
+    def is_strict(self, index: int, /) -> bool:
+        return self.handler(index).is_strict
 
     def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""

@@ -61,17 +61,22 @@ class Run:
     loggers: Sequence[LoggerSetting]
     # Makes the attempt's span the current span; None while tracing is off.
     join_trace: Callable[[], None] | None
+    is_strict: bool
+
+
+class AttemptsReset:
+    """Says that the cluster has reset the execution's attempts."""
 
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """Printed text, a progress report or a suspension, from the attempt `author`.
+    """Printed text, a progress report, a suspension or a reset of the attempts, from the attempt `author`.
 
     Each is sent immediately and buffered by the worker, because this process may be killed at any time.
     """
 
     author: Author | None
-    content: str | worker_pb2.ProgressReport | Suspended
+    content: str | worker_pb2.ProgressReport | Suspended | AttemptsReset
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +199,10 @@ class _PipedNotes(Notes):
         super().set_wait(wait)
         self._pipe.send(Noted(self._author, Suspended(wait)))
 
+    def reset_attempts(self) -> None:
+        super().reset_attempts()
+        self._pipe.send(Noted(self._author, AttemptsReset()))
+
 
 def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool) -> None:
     """Runs one execution after another until the worker closes `connection`.
@@ -233,7 +242,9 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
 
 
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
-    block = LeaseBlock(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
+    block = LeaseBlock(
+        worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms, is_strict=run.is_strict
+    )
     block.calls, block.draining = pipe, draining
     context = Context(block, 0, run.started_ms)
     context.notes = _PipedNotes(pipe, author_of(context))
@@ -245,7 +256,7 @@ def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     try:
         if run.join_trace is not None:
             variables.run(run.join_trace)
-        result = encode_result(variables.run(_call, run.function, context))
+        result = encode_result(variables.run(_call, run.function, context, pipe))
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:
             _end_fork(error)
@@ -258,8 +269,9 @@ def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     return Outcome(result=result)
 
 
-def _call(function: Callable[..., Any], context: Context) -> object:
-    with sentry.attempt_scopes(context):
+def _call(function: Callable[..., Any], context: Context, pipe: _Pipe) -> object:
+    with sentry.attempt_scopes(context), context.concluding():
+        pipe.wait(context.begin_run())
         return function(context, context.payload)
 
 

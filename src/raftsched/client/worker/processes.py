@@ -27,7 +27,16 @@ from raftsched.client.worker import sentry
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
-from raftsched.client.worker.process_child import CallRequest, CallResponse, Noted, Outcome, Prepare, Run, serve
+from raftsched.client.worker.process_child import (
+    AttemptsReset,
+    CallRequest,
+    CallResponse,
+    Noted,
+    Outcome,
+    Prepare,
+    Run,
+    serve,
+)
 from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
 from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.signals import stop_signals_blocked
@@ -194,7 +203,8 @@ class _Child:
                     return failure
                 if self._preparing is not None or time.monotonic() - began_s > timeout_s * _TOLERATED_START_SHARE:
                     return None
-            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
+            trace, is_strict = tracing.hand_over(), block.is_strict(index)
+            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, trace, is_strict))
             while not isinstance(message := self._receive(connection), Outcome):
                 if isinstance(message, CallRequest):
                     connection.send(_serve_call(message, context))
@@ -319,7 +329,7 @@ def _kill_group(process: BaseProcess) -> None:
 
 
 def _handle_message(message: Logged | Noted, context: Context) -> None:
-    """Handles a record, output, progress or a suspension from the child.
+    """Handles a log record or a note from the child.
 
     Every record is logged, but only messages of the current attempt become its output or progress.
     """
@@ -333,6 +343,8 @@ def _handle_message(message: Logged | Noted, context: Context) -> None:
         keep_output(message.content)
     elif isinstance(message.content, Suspended):
         context.open_notes().set_wait(str(message.content))
+    elif isinstance(message.content, AttemptsReset):
+        context.open_notes().reset_attempts()
     else:
         context.open_notes().set_progress(message.content)
 

@@ -467,11 +467,9 @@ class RunnerPool:
                         sentry.attempt_scopes(context) if self._has_sentry else nullcontext(),
                         nullcontext() if tracing.spans is None else tracing.spans.attempt(block.single(index)),
                     ):
-                        try:
-                            returned: object = encode_result(await self._call(handler, context))
-                        finally:
-                            if context.notes is not None:
-                                context.notes.raise_if_suspended()
+                        returned: object = await self._call_and_conclude(handler, context)
+                elif block.journaled and block.ids[index] in block.journaled:
+                    returned = await self._call(handler, context)
                 elif mode is ASYNC:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is INLINE:
@@ -489,6 +487,9 @@ class RunnerPool:
                 # `_continue_in_thread` may have moved this runner on to a later execution.
                 context, block, index = runner.current, runner.block, runner.index
                 started_ms = context.started_ms
+            if context.family is not None:
+                set_current(context)
+                error = await _concluded(context, error)
             set_current(None)
             runner.current = None
             ended_ms = time_ns() // 1_000_000
@@ -508,6 +509,8 @@ class RunnerPool:
                 self._release(runner, context, error)
             else:
                 _send_notes(runner, context)
+                if on_stopped := block.on_stopped.pop(index, None):
+                    on_stopped()
             if error is not None:
                 # Drop the error, because its traceback refers to this frame. The cycle would keep the handler's
                 # variables alive.
@@ -551,6 +554,8 @@ class RunnerPool:
         handler = block.handlers[block.settings_indexes[index] if block.settings_indexes else 0]
         if handler.mode is not THREAD or tracing.spans is not None or self._has_sentry:
             return None
+        if block.journaled and block.ids[index] in block.journaled:
+            return None
         result, done_block = b"" if returned is None else encode_result(returned), runner.block
         done_id = done_block.ids[runner.index]
         block.next = index + 1
@@ -578,11 +583,25 @@ class RunnerPool:
                 f" code to a plain function, which runs in a thread. It blocked at:\n{where}"
             )
 
+    async def _call_and_conclude(self, handler: Handler, context: Context) -> bytes:
+        """Returns or raises what the worker will report, so that a span around the call records the same."""
+        try:
+            result = encode_result(await self._call(handler, context))
+        except BaseException as error:
+            if (ending := await context.conclude_run(error)) is error:
+                raise
+        else:
+            ending = await context.conclude_run(None)
+        if ending is not None:
+            raise ending
+        return result
+
     async def _call(self, handler: Handler, context: Context) -> object:
-        if handler.mode is Mode.THREAD:
-            return await self._threads.run(handler.function, context, context.payload)
         if handler.mode is Mode.PROCESS:
             return await self._processes.run(handler.function, context, handler.process_hooks)
+        await context.begin_run()
+        if handler.mode is Mode.THREAD:
+            return await self._threads.run(handler.function, context, context.payload)
         returned = handler.function(context, context.payload)
         return await returned if handler.mode is Mode.ASYNC else returned
 
@@ -612,6 +631,13 @@ class RunnerPool:
         _send_notes(runner, context, precedes_failure=True)
         block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
         self._stop(runner, context, StopReason.RUN_TIMEOUT)
+
+
+async def _concluded(context: Context, error: BaseException | None) -> BaseException | None:
+    try:
+        return await context.conclude_run(error)
+    except BaseException as raised:  # noqa: BLE001 - such as the cancellation by a stop; the attempt needs its report
+        return raised
 
 
 def _call_as_current(function: Callable[[Context, bytes], object], context: Context) -> object:

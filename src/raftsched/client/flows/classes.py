@@ -1,0 +1,46 @@
+"""Finds a class by the name that a journal has stored. It never imports, so stored data cannot load any code."""
+
+import sys
+import traceback
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+
+def name_of(kind: type) -> str:
+    # A handler process imports the worker's script as `__mp_main__`, and makes `__main__` an alias.
+    return f"{'__main__' if kind.__module__ == '__mp_main__' else kind.__module__}:{kind.__qualname__}"
+
+
+def loaded_class(name: str, base: type = object) -> type | None:
+    """Returns the subclass of `base` for which `name_of` gives this name, or None.
+
+    A function that defines a class makes a new one in each call. The one in the callers' variables is then preferred,
+    and otherwise the newest.
+    """
+    for candidates in (_in_module(name), _in_callers(), _subclasses(base)):
+        for found in candidates:
+            # `isinstance` would evaluate lazy proxies.
+            if issubclass(type(found), type) and issubclass(found, base) and name_of(found) == name:
+                kind: type = found
+                return kind
+    return None
+
+
+def _in_module(name: str) -> Iterable[Any]:
+    module, _, path = name.partition(":")
+    found: Any = sys.modules.get(module)
+    for part in path.split("."):
+        # A module's `__getattr__` may import.
+        found = getattr(found, "__dict__", {}).get(part)
+    return [found]
+
+
+def _in_callers() -> Iterator[Any]:
+    for frame, _line in traceback.walk_stack(sys._getframe()):
+        yield from list(frame.f_locals.values())
+
+
+def _subclasses(base: type) -> Iterator[Any]:
+    for kind in reversed(type.__subclasses__(base)):
+        yield kind
+        yield from _subclasses(kind)

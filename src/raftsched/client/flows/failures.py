@@ -1,0 +1,86 @@
+"""Decides which failures of steps and children a run has gone past without handling them (rules J9 and J10)."""
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+
+class _Failure(NamedTuple):
+    """An error that the SDK has raised in the handler. A wait's timeout has neither a step nor a spawn."""
+
+    error: BaseException
+    # `Failures.calls` at that time.
+    calls: int
+    step: str = ""
+    spawn: int = 0
+    is_concurrent: bool = False
+    is_remembered: bool = False
+
+
+class Failures:
+    """The failures that one run has met. It does no I/O."""
+
+    def __init__(self, *, is_strict: bool) -> None:
+        self._is_strict = is_strict
+        # The number of steps, spawns, waits and cancels that the run has begun.
+        self.calls = 0
+        # The spawns whose failures the handler has asked for or allowed, and those that it has read or cancelled.
+        self.noticed: set[int] = set()
+        # By the error's id, since an exception need not be hashable.
+        self._raised: dict[int, _Failure] = {}
+        # The spawns for which any wait, and the last wait, has reported failed children.
+        self._reported: set[int] = set()
+        self._last_reported: set[int] = set()
+        self._steps_since_wait: list[_Failure] = []
+
+    def add_step(self, error: BaseException, name: str, *, is_concurrent: bool, is_remembered: bool) -> None:
+        failure = _Failure(error, self.calls, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
+        self._raised[id(error)] = failure
+        self._steps_since_wait.append(failure)
+
+    def add_child(self, error: BaseException, spawn: int) -> None:
+        self._raised[id(error)] = _Failure(error, self.calls, spawn=spawn)
+
+    def add_timeout(self, error: BaseException) -> None:
+        self._raised[id(error)] = _Failure(error, self.calls)
+
+    def add_wait(self, failed_spawns: Iterable[int]) -> None:
+        self._last_reported = set(failed_spawns)
+        self._reported |= self._last_reported
+        self._steps_since_wait = []
+
+    @property
+    def ignored_spawns(self) -> set[int]:
+        """The spawns with failed children that the handler cannot know of."""
+        return set() if self._is_strict else self._reported - self.noticed
+
+    def unhandled(self, error: BaseException) -> tuple[set[str], set[int]]:
+        """Returns the steps and spawns to name if the handler ends with this error."""
+        sources, spawns = list(self._sources(error, set())), self.ignored_spawns
+        if self._is_strict:
+            sources = [one for one in sources if one.is_concurrent or (one.spawn and one.calls == self.calls)]
+        elif not sources:
+            sources, spawns = self._steps_since_wait, spawns | self._last_reported
+        steps = {one.step for one in sources if one.step and self._may_count_as_handled(one)}
+        return steps, spawns | {one.spawn for one in sources if one.spawn}
+
+    def _may_count_as_handled(self, failure: _Failure) -> bool:
+        return failure.is_remembered or failure.is_concurrent or failure.calls < self.calls
+
+    def _sources(self, error: BaseException | None, seen: set[int]) -> Iterator[_Failure]:
+        """Yields the failures that the error is or wraps.
+
+        `__context__` is no wrapping, because every error of a fallback in an `except` block has one. The exception is
+        asyncio's timeout, which in early versions of Python 3.11 refers to its cancellation only in that way.
+        """
+        if error is None or id(error) in seen:
+            return
+        seen.add(id(error))
+        if id(error) in self._raised:
+            yield self._raised[id(error)]
+            return
+        yield from self._sources(error.__cause__, seen)
+        if isinstance(error.__context__, asyncio.CancelledError):
+            yield from self._sources(error.__context__, seen)
+        for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+            yield from self._sources(member, seen)

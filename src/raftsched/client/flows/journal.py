@@ -1,0 +1,102 @@
+"""Compares the calls of one run with the journal of the earlier runs (rules J6 to J8). It does no I/O."""
+
+from collections.abc import Sequence
+from itertools import takewhile
+from typing import NamedTuple, Self
+
+from raftsched.v1 import child_pb2
+from raftsched.v1.child_pb2 import JournalEntry
+
+STEP = child_pb2.JOURNAL_ENTRY_TYPE_STEP
+SPAWN = child_pb2.JOURNAL_ENTRY_TYPE_SPAWN
+WAIT = child_pb2.JOURNAL_ENTRY_TYPE_WAIT
+CANCEL = child_pb2.JOURNAL_ENTRY_TYPE_CANCEL
+PATCH = child_pb2.JOURNAL_ENTRY_TYPE_PATCH
+
+_NOUNS = {STEP: "step", SPAWN: "spawn", CANCEL: "cancel of the spawn", PATCH: "patch"}
+
+
+class Identity(NamedTuple):
+    """The fields by which a call finds its entry. Those that do not apply to its type keep their defaults."""
+
+    type: child_pb2.JournalEntryType
+    name: str = ""
+    repeat: int = 0
+    through_spawn: int = 0
+    fail_fast: bool = False
+    signals: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, entry: JournalEntry) -> Self:
+        if entry.type == WAIT:
+            return cls(WAIT, "", entry.repeat, entry.through_spawn, entry.fail_fast, tuple(entry.signals))
+        return cls(entry.type, entry.name, entry.repeat)
+
+    def __str__(self) -> str:
+        if self.signals:
+            return f"the wait for the signal {' or '.join(map(repr, self.signals))}"
+        if self.type == WAIT:
+            return "the wait for children"
+        return f"the {_NOUNS.get(self.type, 'call')} {repr(self.name) if self.name else 'without a key'}"
+
+
+def is_settled(entry: JournalEntry) -> bool:
+    """Whether the entry's outcome is final, so that the call need not be sent."""
+    return entry.handled or entry.outcome in (child_pb2.JOURNAL_OUTCOME_DONE, child_pb2.JOURNAL_OUTCOME_RESULT_LOST)
+
+
+def _is_required(entry: JournalEntry) -> bool:
+    return entry.type != PATCH and not entry.concurrent and (entry.type != STEP or is_settled(entry))
+
+
+class Journal:
+    """The entries that a run found at its start, and which of them it has reached. An entry's position is its index."""
+
+    def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
+        self._entries = entries
+        self._positions = {Identity.of(entry): position for position, entry in enumerate(entries)}
+        # The reached positions, and the highest of them. `len(entries)` stands for all entries that this run has added.
+        self._reached: set[int] = set()
+        self._furthest = -1
+        # The positions of the required entries, last first. Invariant: the one at the list's end is unreached.
+        self._required = [position for position, entry in enumerate(entries) if _is_required(entry)][::-1]
+
+    def find(self, call: Identity) -> JournalEntry | None:
+        position = self._positions.get(call)
+        return None if position is None else self._entries[position]
+
+    def reach(self, call: Identity) -> None:
+        position = self._position(call)
+        self._reached.add(position)
+        self._furthest = max(self._furthest, position)
+        while self._required and self._required[-1] in self._reached:
+            self._required.pop()
+
+    @property
+    def has_entries_ahead(self) -> bool:
+        """Whether an earlier run got further than this run has so far."""
+        return self._furthest < len(self._entries) - 1
+
+    def missed_before(self, call: Identity) -> JournalEntry | None:
+        """Returns the entry that the run should have reached before it sends this call, if there is one."""
+        if self._required and self._required[-1] < self._position(call):
+            return self._entries[self._required[-1]]
+        return None
+
+    def missed_at_return(self) -> JournalEntry | None:
+        """Returns the entry that the run should have reached before it returns, if there is one."""
+        if self._required:
+            return self._entries[self._required[-1]]
+        backwards = [position for position, entry in enumerate(self._entries) if entry.type != PATCH][::-1]
+        if not backwards or len(self._entries) in self._reached:
+            return None
+        sufficient = [backwards[0], *takewhile(lambda position: self._entries[position].concurrent, backwards)]
+        return self._entries[backwards[0]] if self._reached.isdisjoint(sufficient) else None
+
+    def patches_passed_over(self, call: Identity | None) -> list[JournalEntry]:
+        """Returns the unreached patches before this call. None stands for the handler's return."""
+        before = self._entries if call is None else self._entries[: self._position(call)]
+        return [entry for position, entry in enumerate(before) if entry.type == PATCH and position not in self._reached]
+
+    def _position(self, call: Identity) -> int:
+        return self._positions.get(call, len(self._entries))

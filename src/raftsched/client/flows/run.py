@@ -1,0 +1,320 @@
+"""The state that all steps, spawns and waits of one run share, and the checks before each call and at the run's end.
+
+Each operation is one coroutine. An async handler awaits it, and any other handler runs it through `BlockingCalls`, so
+the handler's own iterables and functions always run in the handler's thread or process.
+"""
+
+import asyncio
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NoReturn
+
+from google.protobuf.message import Message
+
+from raftsched.client.async_client import Client
+from raftsched.client.dedup import BlockingCalls, Calls
+from raftsched.client.errors import (
+    DisksNearlyFull,
+    InvalidField,
+    JournalMismatch,
+    NodeTooOld,
+    PermissionDenied,
+    RaftschedError,
+    is_refusal,
+)
+from raftsched.client.flows import transactions
+from raftsched.client.flows.failures import Failures
+from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
+from raftsched.client.messages.lease_block import LeaseBlock
+from raftsched.client.notes import Notes
+from raftsched.client.outcomes import PermanentError, Snooze, Suspended
+from raftsched.v1 import child_pb2, dedup_pb2
+from raftsched.v1.child_pb2 import JournalEntry
+
+logger = logging.getLogger(__name__)
+
+_FULL_DISKS_SNOOZE_S = 30
+_RECENT_PATCH_S = 3_600
+_NEWER_CODE_SNOOZE_S = 5
+# The cluster's limits; see child.proto.
+_PAGE_ENTRIES = 1_000
+_MAX_UNHANDLED = 1_000
+_MAX_NAME_LENGTH = 150
+
+in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
+
+
+@dataclass(eq=False, slots=True)
+class Operation:
+    """A step, spawn or wait in progress."""
+
+    kind: str
+    # Whether another operation has been in progress at the same time.
+    is_concurrent: bool = False
+    # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
+    has_begun: bool = False
+    has_failed: bool = False
+    # Each is resolved when the operation ends.
+    waiters: list[Future[None]] = field(default_factory=list)
+
+
+class Run:
+    """One run of a handler. The handler's threads and asyncio tasks share it.
+
+    Invariant: once the run has an `ending`, every operation raises, and the worker reports that ending.
+
+    Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
+    would abandon the other operation halfway.
+    """
+
+    def __init__(self, block: LeaseBlock, index: int, notes: Notes) -> None:
+        self.block = block
+        self.calls = block.require_calls()
+        self.lease: dict[str, Any] = {"execution_id": block.ids[index], "token": block.token}
+        self.has_journal = block.batch.has_journals
+        self.is_strict = block.is_strict(index)
+        self.failures = Failures(is_strict=self.is_strict)
+        # Whether the handler has declared that it ends early.
+        self.ends_early = False
+        # The outcome that `end` has fixed, and the exception that the handler gets for it.
+        self.ending: BaseException | None = None
+        self._refusal: BaseException | None = None
+        self._notes = notes
+        self._has_warned = False
+        self._has_concluded = False
+        # Guards the fields below.
+        self.lock = threading.Lock()
+        self.journal = Journal()
+        self._running: set[Operation] = set()
+        # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
+        self.used: set[tuple[str, str | None]] = set()
+
+    async def read_journal(self) -> None:
+        """Reads the journal, before the handler starts. No timeout of the handler can then hit a remembered call."""
+        request = child_pb2.GetJournalRequest(**self.lease, page_size=_PAGE_ENTRIES)
+        entries: list[JournalEntry] = []
+        while True:
+            page: child_pb2.GetJournalResponse = await self.ask(self.calls, request)
+            entries += page.entries
+            if not page.next_page_token:
+                break
+            request.page_token = page.next_page_token
+        self.journal = Journal(entries)
+
+    def end(self, ending: BaseException, refusal: BaseException | None = None) -> NoReturn:
+        """Fixes the run's outcome, unless it has one. Raises that outcome, or `refusal` in its place."""
+        if self._refusal is None:
+            self.ending, self._refusal = ending, ending if refusal is None else refusal
+        raise self._refusal
+
+    def snooze(self, delay_s: float, reason: str) -> NoReturn:
+        """Ends the run with a snooze. The handler gets Suspended, so that no `except Exception` starts a fallback."""
+        self.end(Snooze(delay_s, reason), Suspended(reason))
+
+    def suspend(self, wait: str) -> NoReturn:
+        self._notes.set_wait(wait)
+        self.end(Suspended(wait))
+
+    def require_journal(self, feature: str) -> None:
+        if not self.has_journal:
+            self.end(
+                NodeTooOld(f"{feature} needs raftsched 0.5.0 or later on all nodes.", metadata={"release": "0.5.0"})
+            )
+
+    async def admit(self, calls: Calls) -> None:
+        """Begins any call of the handler. Raises if the run has ended."""
+        if isinstance(calls, BlockingCalls):
+            calls.refuse_event_loop()
+        # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
+        await self.wait_for(calls, lambda operation: operation.has_failed)
+        if self._refusal is not None:
+            raise self._refusal
+        if self.is_strict:
+            self.require_journal("A strict handler")
+
+    @contextmanager
+    def operation(self, kind: str, name: str | None = None) -> Iterator[Operation]:
+        """Keeps a wait apart from other operations, and reserves the key or name. One that raises may be repeated."""
+        operation = Operation(kind)
+        with self.lock:
+            if kind != "step":
+                refuse_in_step(kind)
+            # Any one of the others will do: if there are several, all are concurrent already, and none is a wait.
+            other = next(iter(self._running), None)
+            if other is not None and "wait" in (kind, other.kind):
+                raise PermanentError("a wait cannot run beside another wait, spawn or step: call them in turn")
+            if name is not None and (kind, name) in self.used:
+                word = "key" if kind == "spawn" else "name"
+                raise PermanentError(
+                    f"this run already has a {kind} with the {word} {name!r}. Only the first {kind} for a {word} takes"
+                    f" effect, so give each its own {word}, such as f'page-{{number}}'"
+                )
+            if other is not None:
+                other.is_concurrent = operation.is_concurrent = True
+            self.used.add((kind, name))
+            self._running.add(operation)
+            self.failures.calls += 1
+        try:
+            yield operation
+        except BaseException:
+            self.used.discard((kind, name))
+            raise
+        finally:
+            with self.lock:
+                self._running.remove(operation)
+            for waiter in operation.waiters:
+                if waiter.set_running_or_notify_cancel():
+                    waiter.set_result(None)
+
+    async def wait_for(self, calls: Calls, is_awaited: Callable[[Operation], bool]) -> None:
+        """Waits until no such operation is in progress."""
+        while True:
+            with self.lock:
+                if (operation := next(filter(is_awaited, self._running), None)) is None:
+                    return
+                operation.waiters.append(ended := Future[None]())
+            if isinstance(calls, BlockingCalls):
+                ended.result()
+            else:
+                await asyncio.wrap_future(ended)
+
+    async def look_up(self, calls: Calls, call: Identity) -> JournalEntry | None:
+        """Returns the call's entry if that is settled (J1). Otherwise checks that the call may be sent (J6)."""
+        with self.lock:
+            entry, missed = self.journal.find(call), self.journal.missed_before(call)
+            if entry is not None:
+                self.journal.reach(call)
+                if is_settled(entry):
+                    return entry
+        if missed is not None:
+            await self._leave_journal(calls, missed, call)
+        if call.type in (STEP, SPAWN, WAIT) and (block := transactions.installed.open_block()):
+            text = (
+                f"A rollback cannot undo {call}, which is inside {block}. Call it outside of the transaction, or open"
+                " the transaction inside a step's function."
+            )
+            if self.is_strict:
+                self.end(PermanentError(text))
+            await self._warn(calls, text)
+        return None
+
+    def recorded(self, call: Identity) -> None:
+        """Notes that the cluster has an entry for the call."""
+        with self.lock:
+            self.journal.reach(call)
+        if call.type in (SPAWN, WAIT, CANCEL) and self.journal.find(call) is None:
+            self.progressed()
+
+    def progressed(self) -> None:
+        """Follows the cluster, which resets the attempts at a new spawn, wait or cancel, and at a step's success."""
+        if self.has_journal and not self._has_warned and not self._notes.has_reset_attempts:
+            self._notes.reset_attempts()
+
+    async def ask(self, calls: Calls, request: Message) -> Any:
+        """Sends a request. A refusal fails the execution permanently, and any other error ends the run (J4)."""
+        try:
+            return await calls.ask(partial(_send, request))
+        except DisksNearlyFull as error:
+            # The parent is accepted work, so it must not use up its attempts until an operator has freed space.
+            self.snooze(_FULL_DISKS_SNOOZE_S, str(error))
+        except RaftschedError as error:
+            error.permanent = is_refusal(error)
+            if error.permanent or isinstance(error, PermissionDenied | InvalidField):
+                raise
+            self.end(error)
+
+    async def conclude(self, calls: Calls, error: BaseException | None) -> BaseException | None:
+        """Takes what the handler has raised, or None after a return, and returns what to report. Safe to repeat."""
+        if self.ending is None and self.has_journal and not self._has_concluded:
+            self._has_concluded = True
+            await self.wait_for(calls, lambda operation: operation.has_failed)
+            if error is not None:
+                steps, spawns = (sorted(named)[:_MAX_UNHANDLED] for named in self.failures.unhandled(error))
+                if steps or spawns:
+                    await self._amend(calls, unhandled_steps=steps, unhandled_spawns=spawns)
+            else:
+                try:
+                    await self._check_return(calls)
+                except (JournalMismatch, Suspended):
+                    return self.ending
+        return error if self.ending is None else self.ending
+
+    async def _check_return(self, calls: Calls) -> None:
+        if not self.ends_early and (missed := self.journal.missed_at_return()) is not None:
+            await self._leave_journal(calls, missed, None)
+        if ignored := self.failures.ignored_spawns:
+            await self._warn(
+                calls,
+                f"The handler has returned, and ignored the failed children of spawn {min(ignored)}. Read their results"
+                " or failures, or wait with allow_failures=True.",
+            )
+
+    async def _leave_journal(self, calls: Calls, missed: JournalEntry, call: Identity | None) -> None:
+        """Applies rule J7 to a call, or with None to the handler's return."""
+        text = (
+            f"This run has {'returned' if call is None else f'come to {call}'} without reaching {Identity.of(missed)},"
+            f" which is entry {missed.position} of its journal. Read changing values in a step, change code with"
+            " patched(), and end early with end_early()."
+        )
+        if not self.is_strict:
+            await self._warn(calls, text)
+            return
+        for patch in self.journal.patches_passed_over(call):
+            if abs(time.time() - patch.start_time.seconds) < _RECENT_PATCH_S:
+                self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")
+        self.end(JournalMismatch(text, metadata={"position": str(missed.position)}))
+
+    async def _warn(self, calls: Calls, text: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            logger.warning("%s", text)
+            if self.has_journal:
+                await self._amend(calls, warning=text)
+
+    async def _amend(self, calls: Calls, **fields: Any) -> None:
+        """A failure is only logged, because it must not replace the handler's own outcome."""
+        try:
+            await calls.ask(partial(_send, child_pb2.AmendJournalRequest(**self.lease, **fields)))
+        except RaftschedError as error:
+            logger.warning("the journal could not be amended with %s: %s", fields, error)
+
+
+def refuse_in_step(verb: str) -> None:
+    if in_step.get():
+        raise PermanentError(f"a step cannot {verb}, because later runs skip the step: {verb} after it")
+
+
+def check_name(name: str) -> None:
+    """Checks the name of a step or a patch."""
+    with checking():
+        if not isinstance(name, str) or not 0 < len(name) <= _MAX_NAME_LENGTH:
+            raise InvalidField(f"must be a string of 1 to {_MAX_NAME_LENGTH} characters", field="name")
+
+
+@contextmanager
+def checking() -> Iterator[None]:
+    """Makes an invalid argument fail the execution permanently, as the cluster's refusals do."""
+    try:
+        yield
+    except InvalidField as error:
+        error.permanent = True
+        raise
+
+
+async def _send(request: Message, client: Client) -> Any:
+    method = type(request).__name__.removesuffix("Request")
+    if isinstance(request, dedup_pb2.ClaimRequest | dedup_pb2.CompleteRequest):
+        response = await client._keys.call(lambda stubs: getattr(stubs.dedup, method), request)
+        client._index = max(client._index, response.index)
+        return response
+    if isinstance(request, child_pb2.ListChildrenRequest):
+        # The same client has read the journal and made the handler's waits, so this read sees all that those have seen.
+        request.read.CopyFrom(client._read(False))
+    return await client._call(lambda stubs: getattr(stubs.children, method), request)

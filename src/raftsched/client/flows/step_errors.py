@@ -1,0 +1,189 @@
+"""Stores a step's error as JSON, and rebuilds it so that the code which caught it catches it again (rule J3).
+
+The JSON lists the error, and then the errors that it refers to by index: its cause, the members of a group, and errors
+in attributes. No `__init__` runs during the rebuilding, because its parameters need not be the error's `args`.
+"""
+
+import asyncio
+import json
+import logging
+from collections.abc import Iterator
+from types import MemberDescriptorType
+from typing import Any
+
+from raftsched import masking
+from raftsched.client.flows.classes import loaded_class, name_of
+from raftsched.client.flows.values import Shape, Shapes
+from raftsched.client.messages.failure_reports import MAX_CLASSES, class_names, truncate
+from raftsched.client.messages.results import to_compact_json
+from raftsched.client.outcomes import StepFailed
+from raftsched.v1.child_pb2 import StepError
+
+logger = logging.getLogger(__name__)
+
+# See StepError in child.proto.
+_MAX_DETAILS_BYTES = 16 * 1024
+# The limits on the JSON of one argument or attribute. They are tried in turn until the details fit.
+_PART_LIMITS_BYTES = (4096, 512, 64)
+_MAX_ERRORS = 20
+# The details of a step that the handler has cancelled, as `asyncio.timeout` does.
+INTERRUPTED = b'{"interrupted":true}'
+
+
+def stored_error(error: BaseException) -> StepError:
+    if isinstance(error, asyncio.CancelledError):
+        return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
+    stored = StepError(message=truncate(_text(error)), error_class=class_names(error)[0])
+    for limit_bytes in _PART_LIMITS_BYTES:
+        details = to_compact_json({"python": _Writer(limit_bytes).records(error)}).encode(errors="replace")
+        if len(details) <= _MAX_DETAILS_BYTES:
+            stored.details = details
+            break
+    return stored
+
+
+def rebuilt_error(stored: StepError) -> BaseException:
+    """Returns a plain StepFailed for an error of another SDK."""
+    if stored.details == INTERRUPTED:
+        return TimeoutError()
+    with _Optional("its class"):
+        return _Reader(json.loads(stored.details)["python"]).error(0)
+    return StepFailed(stored.message, stored.error_class)
+
+
+class _Writer(Shapes):
+    def __init__(self, limit_bytes: int) -> None:
+        super().__init__("an error")
+        self._limit_bytes = limit_bytes
+        self._errors: list[BaseException] = []
+
+    def records(self, error: BaseException) -> list[dict[str, Any]]:
+        self._errors.append(error)
+        # The list grows while it is read.
+        return [self._record(one) for one in self._errors]
+
+    def split(self, value: Any) -> tuple[Any, Shape]:
+        if not isinstance(value, BaseException):
+            plain, shape = super().split(value)
+            return _masked(plain), shape
+        if not any(one is value for one in self._errors):
+            if len(self._errors) >= _MAX_ERRORS:
+                raise ValueError("too many errors")
+            self._errors.append(value)
+        return [one is value for one in self._errors].index(True), ["error", None]
+
+    def _record(self, error: BaseException) -> dict[str, Any]:
+        classes = [name_of(kind) for kind in type(error).__mro__ if issubclass(kind, BaseException)]
+        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        return {
+            "classes": classes[:MAX_CLASSES],
+            "text": truncate(_text(error), self._limit_bytes),
+            "members": list(filter(None, map(self._part, members))),
+            "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in error.args],
+            "attributes": {name: part for name, value in _attributes(error) if (part := self._part(value))},
+        }
+
+    def _part(self, value: object) -> tuple[Any, Shape] | None:
+        with _Optional(f"a {type(value).__name__}"):
+            part = self.split(value)
+            if len(to_compact_json(part)) <= self._limit_bytes:
+                return part
+        return None
+
+
+class _Reader(Shapes):
+    def __init__(self, records: list[dict[str, Any]]) -> None:
+        super().__init__("an error")
+        self._records = records
+        self._errors: dict[int, BaseException] = {}
+
+    def join(self, plain: Any, shape: Shape) -> Any:
+        return self.error(plain) if shape == ["error", None] else super().join(plain, shape)
+
+    def error(self, index: int) -> BaseException:
+        if index not in self._errors:
+            record = self._records[index]
+            kinds = (loaded_class(name, BaseException) for name in record["classes"])
+            if (own := next(kinds)) is not None:
+                with _Optional("its exact class"):
+                    # The text may depend on an attribute that could not be stored.
+                    if str(self._build(own, index)).startswith(record["text"]) or _is_pydantics(own):
+                        return self._errors[index]
+            for base in filter(None, (own, *kinds)):
+                with _Optional(f"the base {base.__name__}"):
+                    return self._build(_stand_in(base, record), index)
+        return self._errors[index]
+
+    def _build(self, kind: Any, index: int) -> BaseException:
+        record = self._records[index]
+        error: BaseException
+        if issubclass(kind, BaseExceptionGroup):
+            members = [self.join(*part) for part in record["members"]]
+            error = BaseExceptionGroup.__new__(kind, record["attributes"]["message"][0], members)
+        elif _is_pydantics(kind):
+            error = kind.from_exception_data(record["text"], [])
+        else:
+            error = kind.__new__(kind)
+        self._errors[index] = error
+        # `object.__setattr__` also works for a frozen dataclass.
+        with _Optional("its args"):
+            object.__setattr__(error, "args", tuple(self.join(*part) for part in record["args"]))
+        for name, part in record["attributes"].items():
+            with _Optional(f"the attribute {name}"):
+                object.__setattr__(error, name, self.join(*part))
+        return error
+
+
+def _stand_in(base: type, record: dict[str, Any]) -> type:
+    """Returns a subclass of `base` and StepFailed, with the name and the text of the recorded error."""
+    module, _, name = record["classes"][0].partition(":")
+    names = {"__module__": __name__, "error_class": f"{module}.{name}", "__str__": lambda _self: record["text"]}
+    return type(name.rpartition(".")[2], (StepFailed,) if issubclass(StepFailed, base) else (base, StepFailed), names)
+
+
+def _is_pydantics(kind: type) -> bool:
+    """Whether this is Pydantic's ValidationError, which only its own factory can create."""
+    return kind.__name__ == "ValidationError" and kind.__module__.startswith("pydantic_core")
+
+
+def _attributes(error: BaseException) -> Iterator[tuple[str, object]]:
+    """Yields the cause, the slots that are set, such as an OSError's `errno`, and the other attributes."""
+    if error.__cause__ is not None:
+        yield "__cause__", error.__cause__
+    for kind in type(error).__mro__:
+        for name, member in vars(kind).items():
+            if isinstance(member, MemberDescriptorType) and kind is not BaseException and hasattr(error, name):
+                value = getattr(error, name)
+                # A built-in's unset slot reads as None, but setting it to None changes the error's text.
+                if value is not None or kind.__module__ != "builtins":
+                    yield name, value
+    yield from vars(error).items()
+
+
+def _masked(plain: object) -> object:
+    if isinstance(plain, dict):
+        return {key: _masked(value) for key, value in plain.items()}
+    if isinstance(plain, list):
+        return [_masked(item) for item in plain]
+    return masking.mask(plain) if isinstance(plain, str) else plain
+
+
+def _text(value: object) -> str:
+    with _Optional("its text"):
+        return str(value)
+    return type(value).__name__
+
+
+class _Optional:
+    """Skips a part of an error if the application's classes refuse to convert it. They may raise anything."""
+
+    def __init__(self, part: str) -> None:
+        self._part = part
+
+    def __enter__(self) -> None:
+        return
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
+        if isinstance(error, Exception):
+            logger.debug("a step's error is remembered without %s: %r", self._part, error)
+        return isinstance(error, Exception)

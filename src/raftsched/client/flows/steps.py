@@ -1,0 +1,219 @@
+"""Runs a handler's remembered steps (rules J3 to J5). A step claims a dedup key, and completes it with its outcome."""
+
+import asyncio
+import inspect
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NoReturn
+
+from google.protobuf.message import Message
+
+from raftsched.client.dedup import BlockingCalls, Calls, KeyBusy
+from raftsched.client.flows import transactions
+from raftsched.client.flows.journal import STEP, Identity
+from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
+from raftsched.client.flows.step_errors import INTERRUPTED, rebuilt_error, stored_error
+from raftsched.client.flows.values import StepCodec
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.fields import build
+from raftsched.client.messages.results import reject_unevaluated
+from raftsched.client.outcomes import Snooze
+from raftsched.v1 import child_pb2, dedup_pb2
+
+# A step that the handler cancelled in an earlier run waits this many iterations of the event loop for the same to
+# happen again. A TaskGroup or a race cancels at once, since the outcome that caused it is remembered too. Otherwise the
+# cause was a timeout.
+_CANCEL_ITERATIONS = 20
+
+
+class Steps:
+    """The steps of one run. `stopped` returns the error for a handler that the worker has stopped, or else None."""
+
+    def __init__(
+        self, run: Run, *, namespace: str, idempotency_key: str, stopped: Callable[[], Exception | None]
+    ) -> None:
+        self.run = run
+        self.namespace = namespace
+        self.idempotency_key = idempotency_key
+        self.stopped = stopped
+        # By name, the number of this run's calls whose errors are in the journal.
+        self.repeats: Counter[str] = Counter()
+
+    async def call(self, calls: Calls, name: str, function: "partial[Any]") -> Any:
+        check_name(name)
+        with checking():
+            codec = StepCodec(function.func, is_strict=self.run.is_strict)
+        await self.run.admit(calls)
+        with self.run.operation("step", name) as operation:
+            stored = await _Step(self, calls, name, operation).result(function, codec)
+        try:
+            # The first run decodes the stored value too, so that every run continues with an equal one.
+            return codec.decode(bytes(stored))
+        except Exception as error:  # noqa: BLE001 - the type's own validators may raise anything
+            self.run.end(PlainFailure(f"the result of the step {name!r} cannot be read: {error}", permanent=True))
+
+
+class _Step:
+    """One call of a step."""
+
+    def __init__(self, steps: Steps, calls: Calls, name: str, operation: Operation) -> None:
+        self._steps = steps
+        self._run = steps.run
+        self._calls = calls
+        self._operation = operation
+        self._identity = Identity(STEP, name, steps.repeats[name])
+        self._is_nested = in_step.get()
+        # A cancellation that `_ask` has delayed.
+        self._cancellation: asyncio.CancelledError | None = None
+
+    async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
+        """Returns the step's encoded result, or raises its error."""
+        if (entry := await self._run.look_up(self._calls, self._identity)) is not None:
+            return await self._remembered(entry)
+        claim = await self._claim()
+        stored = claim.result if claim.completed else await self._perform(function, codec)
+        if self._cancellation is not None:
+            if self._steps.stopped() is None and self._run.has_journal and not self._is_nested:
+                # This run would take the branch of a timeout, and all later runs that of the success.
+                self._run.snooze(0, f"{self._identity} was cancelled just after it had succeeded")
+            raise self._cancellation
+        return stored
+
+    async def _remembered(self, entry: child_pb2.JournalEntry) -> bytes:
+        if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+            return entry.value
+        if entry.outcome == child_pb2.JOURNAL_OUTCOME_RESULT_LOST:
+            self._end_without_result(entry.error)
+        try:
+            if entry.error.details == INTERRUPTED and not isinstance(self._calls, BlockingCalls):
+                for _ in range(_CANCEL_ITERATIONS):
+                    await asyncio.sleep(0)
+            raise rebuilt_error(entry.error)
+        except BaseException as error:
+            self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True)
+            raise
+
+    async def _claim(self) -> dedup_pb2.ClaimResponse:
+        run = self._run
+        self._refuse_after_stop()
+        if run.block.draining and not self._is_nested:
+            await run.wait_for(self._calls, lambda operation: operation.has_begun)
+            run.snooze(0, f"the worker is stopping, and leaves {self._identity} to another worker")
+        self._operation.has_begun = True
+        with checking():
+            request = build(dedup_pb2.ClaimRequest, **self._fields(), **run.lease, keep_while_unfinished=True)
+        claim: dedup_pb2.ClaimResponse = await self._ask(request)
+        if not claim.claimed and not claim.completed:
+            run.end(KeyBusy(request.key))
+        run.recorded(self._identity)
+        if claim.completed and run.journal.find(self._identity) is None:
+            # The cluster has adopted a step from before level 5.
+            run.progressed()
+        return claim
+
+    async def _perform(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
+        outside = in_step.set(True)
+        try:
+            if self._cancellation is not None:
+                raise self._cancellation
+            self._refuse_after_stop()
+            with transactions.installed.watching() as writes:
+                value = function()
+                if inspect.isawaitable(value) and not isinstance(self._calls, BlockingCalls):
+                    value = await value
+        except (Exception, asyncio.CancelledError) as error:
+            await self._record_error(error)
+            raise
+        finally:
+            in_step.reset(outside)
+        try:
+            # Such a function has had no effect, so its step stays open.
+            reject_unevaluated(value, f"{self._identity} returned")
+        except PlainFailure as error:
+            self._run.end(error)
+        try:
+            stored = codec.encode(value)
+        except Exception as error:  # noqa: BLE001 - the type's own serializers may raise anything
+            lost = stored_error(error)
+            await self._complete(writes, self._completion(b"null", error=lost, result_lost=True))
+            self._end_without_result(lost)
+        await self._complete(writes, self._completion(stored))
+        return stored
+
+    async def _complete(self, writes: transactions.Writes, request: dedup_pb2.CompleteRequest) -> None:
+        async def send() -> None:
+            await self._ask(request)
+            if not request.step.result_lost:
+                self._run.progressed()
+
+        def on_commit() -> None:
+            self._calls = blocking = BlockingCalls(self._run.calls)
+            blocking.wait(send())
+
+        if not writes.defer(on_commit, partial(self._run.used.discard, ("step", self._identity.name))):
+            await send()
+
+    async def _record_error(self, error: BaseException) -> None:
+        run = self._run
+        is_over = run.ending is not None or self._steps.stopped() is not None
+        # If an outer step runs again, its inner steps that failed must run again too.
+        if run.has_journal and not (is_over or self._is_nested or isinstance(error, Snooze)):
+            self._operation.has_failed = True
+            await self._ask(self._completion(b"", error=stored_error(error)))
+            self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)
+
+    def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
+        name = self._identity.name
+        self._steps.repeats[name] += 1
+        self._run.failures.add_step(error, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
+
+    def _refuse_after_stop(self) -> None:
+        if (stop := self._steps.stopped()) is not None:
+            self._run.end(stop)
+
+    def _end_without_result(self, why: child_pb2.StepError) -> NoReturn:
+        text = f"{self._identity} has taken effect, but its result is lost: {why.message}. A replay continues with None"
+        self._run.end(PlainFailure(text, permanent=True))
+
+    def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
+        return dedup_pb2.CompleteRequest(**self._fields(**outcome), token=self._run.lease["token"], result=result)
+
+    def _fields(self, **outcome: Any) -> dict[str, Any]:
+        """Returns the fields that a claim and a completion share."""
+        key = f"{self._steps.idempotency_key}/step/{self._identity.name}"
+        fields: dict[str, Any] = {"namespace": self._steps.namespace, "key": key}
+        if self._run.has_journal:
+            fields["step"] = child_pb2.StepCall(
+                execution_id=self._run.lease["execution_id"],
+                repeat=self._identity.repeat,
+                concurrent=self._operation.is_concurrent,
+                **outcome,
+            )
+        return fields
+
+    async def _ask(self, request: Message) -> Any:
+        """Sends a claim or a completion. Any error ends the run, lest the handler take it for the step's (J4)."""
+        try:
+            if isinstance(self._calls, BlockingCalls):
+                return await self._run.ask(self._calls, request)
+            return await self._ask_uninterrupted(request)
+        except Exception as error:  # noqa: BLE001 - it is raised again
+            self._run.end(error)
+
+    async def _ask_uninterrupted(self, request: Message) -> Any:
+        """Delays a cancellation until the response, so that the handler and the journal agree on the step's outcome.
+
+        A stopped handler waits only for a completion, and only until it is cancelled a second time.
+        """
+        asking = asyncio.create_task(self._run.ask(self._calls, request))
+        while not asking.done():
+            try:
+                await asyncio.wait([asking])
+            except asyncio.CancelledError as cancellation:
+                may_give_up = self._cancellation is not None or isinstance(request, dedup_pb2.ClaimRequest)
+                if may_give_up and self._steps.stopped() is not None:
+                    asking.cancel()
+                    raise
+                self._cancellation, self._operation.has_failed = cancellation, True
+        return asking.result()

@@ -1,0 +1,140 @@
+"""Stores a step's result as JSON, also if no annotation gives its type.
+
+Such a value is split into plain JSON and a *shape*, which names the classes that JSON cannot express:
+
+    {"$python": ["decimal:Decimal", null], "value": "1.50"}
+
+A value of JSON's own types has no shape, and is stored as it is.
+"""
+
+import itertools
+import json
+import math
+import typing
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.flows.classes import loaded_class, name_of
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.results import encode_result, to_compact_json
+from raftsched.client.tasks.body import result_codec, return_annotation
+from raftsched.client.tasks.task import Sent, handle_from, handle_parts
+
+_SHAPE_KEY = "$python"
+_WITH_SHAPE = b'{"$python":'
+_COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+
+# None for plain JSON. Otherwise a class's name or a keyword, with its details, such as the shapes of its items.
+Shape = list[Any] | None
+
+
+class Shapes:
+    """Splits values into plain JSON and shapes, and joins them again. Both raise InvalidField or PlainFailure."""
+
+    def __init__(self, subject: str) -> None:
+        self._subject = subject
+        # The classes that were met so far, by name.
+        self._classes: dict[str, type] = {}
+
+    def split(self, value: Any) -> tuple[Any, Shape]:
+        kind = type(value)
+        if value is None or kind in (str, int, bool) or (kind is float and math.isfinite(value)):
+            return value, None
+        if kind in _COLLECTIONS.values():
+            items, shapes = self._split_all(value)
+            return items, [kind.__name__, shapes] if any(shapes) or kind is not list else None
+        if kind is dict and all(type(key) is str for key in value):
+            items, shapes = self._split_all(value.values())
+            return dict(zip(value, items, strict=True)), ["dict", shapes] if any(shapes) else None
+        if kind is dict:
+            items, shapes = self._split_all(map(list, value.items()))
+            return items, ["pairs", shapes]
+        if kind is Sent:
+            job_id, *details = handle_parts(value)
+            return job_id, ["handle", details]
+        self._classes[name_of(kind)] = kind
+        return json.loads(result_codec(kind, self._subject).encode_result(value) or b"null"), [name_of(kind), None]
+
+    def join(self, plain: Any, shape: Shape) -> Any:
+        if shape is None:
+            return plain
+        name, details = shape
+        if name in _COLLECTIONS:
+            return _COLLECTIONS[name](self._join_all(plain, details))
+        if name == "dict":
+            return dict(zip(plain, self._join_all(plain.values(), details), strict=True))
+        if name == "pairs":
+            return dict(self._join_all(plain, details))
+        if name == "handle":
+            return handle_from(plain, *details)
+        if (kind := self._classes.get(name) or loaded_class(name)) is None:
+            raise InvalidField(f"its class {name} is not loaded: import it outside the step", field="result")
+        self._classes[name] = kind
+        return result_codec(kind, self._subject).decode_result(json.dumps(plain).encode())
+
+    def _split_all(self, values: Iterable[Any]) -> tuple[list[Any], list[Shape]]:
+        """A shape that all the values share is listed only once."""
+        pairs = [self.split(value) for value in values]
+        shapes = [shape for _, shape in pairs]
+        return [plain for plain, _ in pairs], shapes[:1] if all(shape == shapes[0] for shape in shapes) else shapes
+
+    def _join_all(self, items: Iterable[Any], shapes: list[Shape]) -> list[Any]:
+        return list(map(self.join, items, itertools.cycle(shapes)))
+
+
+class StepCodec:
+    """Converts the result of a step's function. Raises InvalidField for an annotation that cannot be stored."""
+
+    def __init__(self, function: Callable[..., Any], *, is_strict: bool) -> None:
+        annotation, self._name = return_annotation(function)
+        self._is_typed = not (annotation in (Any, object) or _has_handle(annotation))
+        self._codec = result_codec(annotation if self._is_typed else Any, self._name)
+        self._shapes = Shapes(self._name)
+        self._is_strict = is_strict
+
+    def encode(self, value: object) -> bytes:
+        """Raises PlainFailure for a value that cannot be stored."""
+        if self._is_strict and not self._is_typed:
+            return self._with_shape(value) or self._by_annotation(value)
+        # In release 0.4.0 an untyped value came back as plain JSON, and a handler that is not strict may rely on that.
+        try:
+            return self._by_annotation(value)
+        except PlainFailure:
+            if self._is_typed or not (encoded := self._with_shape(value)):
+                raise
+            return encoded
+
+    def decode(self, stored: bytes) -> Any:
+        """Raises InvalidField."""
+        if stored.startswith(_WITH_SHAPE):
+            found = json.loads(stored)
+            if not self._is_typed:
+                return self._shapes.join(found["value"], found[_SHAPE_KEY])
+            stored = json.dumps(found["value"]).encode()
+        try:
+            return self._codec.decode_result(stored)
+        except InvalidField:
+            # A replay turns a lost result into null, whatever its type.
+            if stored in (b"", b"null"):
+                return None
+            raise
+
+    def _by_annotation(self, value: object) -> bytes:
+        encoded = self._codec.encode_result(value) or b"null"
+        return self._packed(json.loads(encoded), None) if encoded.startswith(_WITH_SHAPE) else encoded
+
+    def _with_shape(self, value: object) -> bytes:
+        """Returns empty bytes if the value needs no shape, or if no shape can describe it."""
+        shape = None
+        with suppress(InvalidField, PlainFailure):
+            plain, shape = self._shapes.split(value)
+        return b"" if shape is None else self._packed(plain, shape)
+
+    def _packed(self, plain: object, shape: Shape) -> bytes:
+        return encode_result({_SHAPE_KEY: shape, "value": plain}, f"{self._name} returned", to_compact_json)
+
+
+def _has_handle(annotation: Any) -> bool:
+    return (typing.get_origin(annotation) or annotation) is Sent or any(map(_has_handle, typing.get_args(annotation)))
