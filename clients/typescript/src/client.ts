@@ -5,7 +5,7 @@ import { create, type DescMessage, type MessageInitShape, type MessageShape, toB
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
-import { ChildService } from "./gen/raftsched/v1/child_pb.js";
+import { ChildService, type JournalEntry } from "./gen/raftsched/v1/child_pb.js";
 import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
 import {
   type CreateJobRequest,
@@ -198,6 +198,16 @@ export class Client extends Channels {
     const target = typeof job === "object" ? { executionId: job.executionId } : { id: job };
     const request = { ...target, signal: name, value: stored.data, encoding: stored.encoding };
     await this.call(ChildService.method.signalJob, request, options);
+  }
+
+  /** Yields an execution's steps, spawns and waits with their outcomes, and fetches further pages as needed. */
+  async *journal(executionId: bigint, options?: CallOptions): AsyncGenerator<JournalEntry> {
+    let pageToken = "";
+    do {
+      const page = await this.call(ChildService.method.getJournal, { executionId, pageToken }, options);
+      yield* page.entries;
+      pageToken = page.nextPageToken;
+    } while (pageToken);
   }
 
   /** Yields the jobs that match the filter, and fetches further pages as needed. */

@@ -1,16 +1,16 @@
 /** The object that a handler receives: the execution's metadata, and the calls that the handler makes for it. */
 
-import { isUint8Array } from "node:util/types";
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { type Duration, durationFromMs } from "@bufbuild/protobuf/wkt";
+import { create } from "@bufbuild/protobuf";
+import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
-import type { Children, Items } from "./children.js";
 import { type Client, type NewJob, optionsOf } from "./client.js";
 import { checkedMs } from "./config.js";
 import { invalid, RaftschedError } from "./errors.js";
 import { KeyBusy } from "./failures.js";
-import { Flow, type WaitOptions } from "./flow.js";
-import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "./gen/raftsched/v1/dedup_pb.js";
+import type { Children, Items } from "./flow/children.js";
+import type { Flow, WaitOptions } from "./flow/flow.js";
+import type { Cluster } from "./flow/run.js";
+import type { StepOptions } from "./flow/steps.js";
 import {
   type JobKind,
   type ProgressReport,
@@ -22,7 +22,7 @@ import { checkOptions, checkType } from "./options.js";
 import type { Batch } from "./session/batch.js";
 import { withoutBigints } from "./stringify.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
-import { bytes, type Decoder, decodeResult, encodeResult, json } from "./values.js";
+import { type Decoder, decodeResult, encodeResult } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
 
@@ -145,7 +145,21 @@ export class Execution {
     checkOptions(options, { key: "a string", keepMs: "a number" });
     const { key, keepMs } = options;
     const keep = keepMs === undefined ? undefined : durationFromMs(Math.round(checkedMs("keepMs", keepMs)));
-    return this.#dedup(decode, work, key || this.idempotencyKey, { keep });
+    const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
+    const request = { ...owned, keep, executionId: this.id };
+    const claim = await this.#backend.claim(request, this.signal);
+    if (claim.completed) return decodeResult(decode, claim.result);
+    if (!claim.claimed) throw new KeyBusy(owned.key);
+    const value = await work();
+    let result: Uint8Array | undefined;
+    try {
+      result = encodeResult(value, decode).data;
+    } finally {
+      // The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
+      // repeated.
+      await this.#backend.complete({ ...owned, result });
+    }
+    return value;
   }
 
   /**
@@ -175,8 +189,8 @@ export class Execution {
   }
 
   /**
-   * Resolves if the children that the handler has spawned so far have ended, with or without success. Otherwise it
-   * throws Suspended. A suspended execution uses no slot and no attempt.
+   * Resolves if the children that the handler has spawned so far have ended. Otherwise it throws Suspended. A
+   * suspended execution uses no slot and no attempt. If a child has failed, a strict handler gets ChildFailed.
    *
    * The code before a wait runs again after it, so put its side effects into `step`.
    */
@@ -189,49 +203,53 @@ export class Execution {
     return this.#flow.waitForSignal(name, decode, options);
   }
 
+  /** Like `waitForSignal`, for whichever of up to 100 signals comes first. Needs cluster level 5. */
+  waitAny<N extends string, T>(
+    names: readonly N[],
+    decode: Decoder<T>,
+    options: Pick<WaitOptions, "timeoutMs"> = {},
+  ): Promise<{ name: N; value: T }> {
+    return this.#flow.waitAny(names, decode, options);
+  }
+
   /**
    * Calls `work`, and remembers its result. When the handler starts again after a wait, a failure or a replay, this
-   * returns that result instead. As with `dedup`, work that was interrupted or has failed is called again.
+   * returns that result instead. An error is remembered too, if the handler catches it and makes a further step, spawn
+   * or wait. Otherwise, work that has failed or was interrupted is called again.
    *
    * The result passes through JSON, even in the first run. For a Date or a Uint8Array, pass a decoder that restores it.
+   * A strict handler gets an error as StepFailed, unless the option `errors` lists its class.
    * Each step of a handler needs its own name. Spawns and waits are refused during a step.
    */
-  async step<T>(name: string, work: () => T | Promise<T>, decode: Decoder<T> = json()): Promise<T> {
+  async step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T> = {}): Promise<T> {
     checkType("work", work, "a function");
-    const key = `${this.idempotencyKey}/step/${name}`;
-    const encoded = async () => {
-      const value = await work();
-      return encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json()).data;
-    };
-    return this.#flow.step(name, decode, () => this.#dedup(bytes, encoded, key, { keepWhileUnfinished: true }));
+    const settings = typeof options === "function" ? { decode: options } : options;
+    checkOptions(settings, { decode: "a function", errors: "a list of classes" });
+    return this.#flow.steps.call(name, work, settings);
+  }
+
+  /**
+   * Chooses between the new and the old code of a flow. Resolves to false for an execution that had passed this point
+   * before the call was added, and to true for all others. Needs cluster level 5.
+   */
+  patched(name: string): Promise<boolean> {
+    return this.#flow.patched(name);
+  }
+
+  /**
+   * Declares that the handler returns on purpose before it has repeated the calls of its earlier runs.
+   *
+   * @example if (order.isDeleted) return execution.endEarly("deleted");
+   */
+  endEarly(): undefined;
+  endEarly<T>(value: T): T;
+  endEarly(value?: unknown): unknown {
+    this.#flow.endsEarly = true;
+    return value;
   }
 
   get #flow(): Flow {
-    this.#attempt.flow ??= new Flow(this, this.#backend);
-    return this.#attempt.flow;
-  }
-
-  async #dedup<T>(
-    decode: Decoder<T>,
-    work: () => T | Promise<T>,
-    key: string,
-    retention: { keep?: Duration; keepWhileUnfinished?: boolean },
-  ): Promise<T> {
-    const owned = { namespace: this.job.namespace, key, token: this.token };
-    const request = { ...owned, ...retention, executionId: this.id };
-    const claim = await this.#backend.claim(request, this.signal);
-    if (claim.completed) return decodeResult(decode, claim.result);
-    if (!claim.claimed) throw new KeyBusy(owned.key);
-    const value = await work();
-    let result: Uint8Array | undefined;
-    try {
-      result = encodeResult(value, decode).data;
-    } finally {
-      // The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
-      // repeated.
-      await this.#backend.complete({ ...owned, result });
-    }
-    return value;
+    return this.#attempt.openFlow();
   }
 }
 
@@ -240,16 +258,12 @@ export interface AttemptState {
   readonly signal: AbortSignal;
   readonly draining: AbortSignal;
   readonly progress?: ProgressReport;
-  flow?: Flow;
+  /** Returns the same Flow at every call. */
+  openFlow(): Flow;
   report(progress: ProgressReport): void;
 }
 
 /** What an execution needs from the cluster. In a handler's test, it is kept in memory. */
-export interface Backend extends Pick<Client, "result" | "call"> {
+export interface Backend extends Cluster, Pick<Client, "result"> {
   readonly client: Client;
-  claim(
-    request: MessageInitShape<typeof ClaimRequestSchema>,
-    signal: AbortSignal,
-  ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result">>;
-  complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<unknown>;
 }

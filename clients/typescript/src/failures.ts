@@ -70,6 +70,11 @@ export class WaitTimeout extends PermanentError {
   override name = "raftsched.WaitTimeout";
 }
 
+/** A run of a strict handler has skipped a call of its earlier runs. Catching this does not prevent the failure. */
+export class JournalMismatch extends PermanentError {
+  override name = "raftsched.JournalMismatch";
+}
+
 /** Node's own functions wrap a signal's reason in an AbortError. This returns the reason, if it is a Shutdown. */
 export function unwrapShutdown(thrown: unknown): unknown {
   return isError(thrown) && thrown.name === "AbortError" && thrown.cause instanceof Shutdown ? thrown.cause : thrown;
@@ -85,6 +90,17 @@ export class ExecutionStopped extends Error {
     this.name = reason === "RUN_TIMEOUT" ? "raftsched.RunTimeout" : "ExecutionStopped";
   }
 }
+
+/** The fields of a failure that decide about its retry. */
+export interface RetryRules {
+  errorClass: string | undefined;
+  errorBases: string[];
+  permanent: boolean;
+  retryAfterMs: number;
+}
+
+/** The errors that were rebuilt from the journal, each with the rules of its original. */
+export const rebuiltErrors = new WeakMap<object, RetryRules>();
 
 export type FailureReport = ReturnType<typeof failureOf>;
 
@@ -113,6 +129,7 @@ function reportOf(thrown: unknown) {
     permanent: thrown instanceof PermanentError,
     snooze: thrown instanceof Snooze,
     retryAfterMs: delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS),
+    ...rebuiltErrors.get(thrown as object),
   };
 }
 
@@ -129,6 +146,6 @@ function textOf(thrown: unknown, depth = 0): string {
   return [own.join("\n"), ...causes.map((cause) => textOf(cause, depth + 1))].join("\nCaused by: ");
 }
 
-function isError(value: unknown): value is Error {
+export function isError(value: unknown): value is Error {
   return value instanceof Error || types.isNativeError(value);
 }

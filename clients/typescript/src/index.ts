@@ -1,13 +1,13 @@
 /** Registers jobs with a raftsched cluster, and runs them. The generated messages are in `raftsched/v1/*`. */
 
 export type { CallOptions } from "./channels.js";
-export { ChildFailed, type Children } from "./children.js";
 export { Client, type CreatedJob, type NewJob, SomeJobsFailed, type Step } from "./client.js";
 export type { Config } from "./config.js";
 export { RaftschedError, type Reason } from "./errors.js";
 export type { Execution, Key, SpawnOptions } from "./execution.js";
 export {
   ExecutionStopped,
+  JournalMismatch,
   KeyBusy,
   PermanentError,
   RetryAfter,
@@ -16,11 +16,14 @@ export {
   Suspended,
   WaitTimeout,
 } from "./failures.js";
-export type { WaitOptions } from "./flow.js";
-export type { Child } from "./gen/raftsched/v1/child_pb.js";
+export { ChildFailed, type Children } from "./flow/children.js";
+export type { WaitOptions } from "./flow/flow.js";
+export { StepFailed } from "./flow/step-errors.js";
+export type { StepOptions } from "./flow/steps.js";
+export { type Child, type JournalEntry, JournalEntryType, JournalOutcome } from "./gen/raftsched/v1/child_pb.js";
 export { DependencyRule, IfRunning, IfWaiting, type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
 export type { JobOptions } from "./job-options.js";
-export { type SendOptions, type Task, type TaskOptions, task } from "./task.js";
+export { type HandlerOptions, type SendOptions, type Task, type TaskOptions, task } from "./task.js";
 export type { Tls } from "./tls.js";
 export { bytes, type Decoder, json, text } from "./values.js";
 export type { ErrorHook, Logger, Middleware } from "./worker/handlers.js";

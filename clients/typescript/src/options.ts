@@ -12,6 +12,7 @@ const TYPES = {
   anything: () => true,
   "a string": isString,
   "a list of strings": (value: unknown) => Array.isArray(value) && value.every(isString),
+  "a list of classes": (value: unknown) => Array.isArray(value) && value.every((one) => one?.prototype),
   "a list": Array.isArray,
   "a number": (value: unknown) => typeof value === "number",
   "a boolean": (value: unknown) => typeof value === "boolean",

@@ -6,8 +6,16 @@ import { type Decoder, json } from "./values.js";
 
 export type SendOptions = Omit<JobOptions, "payload">;
 
+export interface HandlerOptions {
+  /**
+   * Fails a run that skips a call of the earlier runs, with JournalMismatch, and makes `wait` throw ChildFailed.
+   * Otherwise these mistakes only cause a warning. Steps, spawns and waits then need cluster level 5. Default: false.
+   */
+  strict?: boolean;
+}
+
 /** Describes jobs with a payload of type `P` and a result of type `R`. */
-export interface Task<P, R = unknown> {
+export interface Task<P, R = unknown> extends Readonly<HandlerOptions> {
   readonly handler: string;
   readonly payload: Decoder<P>;
   /** Pass this to `waitResult` or `upstreamResult`. */
@@ -18,7 +26,7 @@ export interface Task<P, R = unknown> {
   keyOf?(payload: P): string;
 }
 
-export interface TaskOptions<P, R> extends Omit<SendOptions, "key"> {
+export interface TaskOptions<P, R> extends Omit<SendOptions, "key">, HandlerOptions {
   /** The job key, or a function that derives it from each payload. */
   key?: string | ((payload: P) => string);
   /** Default: `json()`. */
@@ -34,10 +42,11 @@ export interface TaskOptions<P, R> extends Omit<SendOptions, "key"> {
  */
 export function task<P = void, R = unknown>(handler: string, options: TaskOptions<P, R> = {}): Task<P, R> {
   checkType("handler", handler, "a string");
-  checkOptions(options, { ...JOB_OPTIONS, payload: "a function", result: "a function" });
-  const { payload = json<P>(), result = json<R>(), key, ...defaults } = options;
-  if (typeof key === "function") return { handler, payload, result, defaults, keyOf: key };
-  return { handler, payload, result, defaults: key === undefined ? defaults : { ...defaults, key } };
+  checkOptions(options, { ...JOB_OPTIONS, payload: "a function", result: "a function", strict: "a boolean" });
+  const { payload = json<P>(), result = json<R>(), key, strict, ...defaults } = options;
+  const common = { handler, payload, result, ...(strict && { strict }) };
+  if (typeof key === "function") return { ...common, defaults, keyOf: key };
+  return { ...common, defaults: key === undefined ? defaults : { ...defaults, key } };
 }
 
 /** Keeps an argument from widening the inferred type, like the `NoInfer` that TypeScript lacks before 5.4. */

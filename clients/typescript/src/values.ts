@@ -126,7 +126,7 @@ function parse(data: Uint8Array): unknown {
   return data.length ? JSON.parse(UTF8_WITHOUT_BOM.decode(data)) : undefined;
 }
 
-function parseIfJson(data: Uint8Array): unknown {
+export function parseIfJson(data: Uint8Array): unknown {
   try {
     return parse(data);
   } catch {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { bytes, Client, SomeJobsFailed, task, Worker } from "raftsched";
+import { bytes, Client, JournalEntryType, json, RetryAfter, SomeJobsFailed, task, Worker } from "raftsched";
 import { JobSchema } from "raftsched/v1/job";
 
 assert.ok(process.env.RAFTSCHED_NODES);
@@ -136,6 +136,77 @@ test("spawns and steps run concurrently, middleware cannot swallow a wait, and a
     stop.abort();
     await serving;
   }
+});
+
+/** Runs a flow whose children fail for the payload 0. Returns its result or error, with the worker's log. */
+async function runFlow(strict, code) {
+  const [flow, child] = [task("flow", { ...here, maxAttempts: 2, strict }), task("part", here)];
+  const [lines, stop] = [[], new AbortController()];
+  const serving = new Worker({ logger: { info() {}, warn: (line) => lines.push(line) } })
+    .handle(child, (number) => number || assert.fail("declined"))
+    .handle(flow, (_, execution) => code(execution, (key, ...numbers) => execution.spawn(child, numbers, { key })))
+    .run(stop.signal);
+  try {
+    const outcome = await client.waitResult((await client.send(flow)).id, flow.result).catch(String);
+    return { outcome, log: lines.join() };
+  } finally {
+    stop.abort();
+    await serving;
+  }
+}
+
+test("a later run gets every outcome from one read of the journal", async (t) => {
+  let [calls, id] = [];
+  const { outcome } = await runFlow(true, async (execution, spawn) => {
+    id = execution.id;
+    if (execution.attempt === 2) calls = t.mock.method(execution.client, "call").mock;
+    const notes = [await execution.patched("v2")];
+    notes.push(await execution.step("card", () => Promise.reject(new RangeError("no"))).catch(String));
+    await execution.step("card", () => client.signal(execution.jobId, "b", 7));
+    notes.push(await execution.waitAny(["a", "b"], json()));
+    notes.push(await execution.waitForSignal("a", json(), { timeoutMs: 0 }).catch(({ name }) => name));
+    const parts = await spawn("parts", 1, 2);
+    await execution.wait();
+    for await (const result of parts.results()) notes.push(result);
+    await parts.cancel();
+    if (execution.attempt === 1) throw new RetryAfter(1);
+    return notes;
+  });
+  assert.deepEqual(outcome, [true, "RangeError: no", { name: "b", value: 7 }, "raftsched.WaitTimeout", 1, 2]);
+  assert.deepEqual(
+    calls.calls.map((call) => call.arguments[0].name),
+    ["GetJournal"],
+  );
+  const types = [];
+  for await (const { type } of client.journal(id)) types.push(JournalEntryType[type]);
+  assert.equal(types.join(" "), "PATCH STEP STEP WAIT WAIT SPAWN WAIT CANCEL");
+});
+
+test("an ignored child and a return without any call fail a strict handler, and warn another", async () => {
+  const ignore = (options) => (execution, spawn) => spawn("parts", 0).then(() => execution.wait(options));
+  const leave = ({ attempt }, spawn) => attempt === 2 || spawn("none").then(() => Promise.reject(new RetryAfter(1)));
+  assert.match((await runFlow(true, ignore())).outcome, /ChildFailed.*declined/);
+  assert.equal((await runFlow(true, ignore({ allowFailures: true }))).outcome, undefined);
+  assert.match((await runFlow(false, ignore())).log, /ignored a failed child of the spawn "parts"/);
+  assert.match((await runFlow(true, leave)).outcome, /JournalMismatch.*the spawn "none"/);
+  const { outcome, log } = await runFlow(false, leave);
+  assert.deepEqual([outcome, log.includes('without reaching the spawn "none"')], [true, true]);
+});
+
+test("a failed step of Promise.all is retried, although another has begun since", async () => {
+  const effects = [];
+  const { outcome } = await runFlow(true, (execution) => {
+    const card = execution.step("card", () => effects.push("card") > 1 || Promise.reject(new RetryAfter(1)));
+    const inner = () => execution.step("inner", () => effects.push("inner"));
+    return Promise.all([card, execution.step("outer", () => card.catch(inner))]);
+  });
+  assert.deepEqual(
+    [outcome, effects],
+    [
+      [true, 2],
+      ["card", "inner", "card"],
+    ],
+  );
 });
 
 test("handlers begin although the application has replaced its clock", async (context) => {

@@ -53,6 +53,8 @@ test("unknown names and wrong types are refused at every depth", async () => {
     ["tls.ca", () => new Client({ tls: { ca: "" } })],
     ["queues", () => new Worker({ queues: "mail" })],
     ["handle", () => new Worker().handle("a", () => {})],
+    ["strict", () => new Worker().handle("a", text, () => {}, { strict: 1 })],
+    ["errors", () => testExecution().step("a", () => {}, { errors: ["TypeError"] })],
     ["ttl", () => testExecution().dedup(text, () => "", { ttl: 1 })],
   ]) {
     await assert.rejects(async () => call(), { reason: "INVALID_FIELD", field });

@@ -24,8 +24,12 @@ export const keyOf = (id: bigint): IdKey => (id < 1n << 32n ? Number(id) : id);
 
 export class Batch {
   /** The fields that are not columns. */
-  readonly header: Pick<LeaseBatch, "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress">;
+  readonly header: Pick<
+    LeaseBatch,
+    "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress" | "hasJournals" | "journalEntries"
+  >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
+  readonly #hasAnyEntries: boolean;
   /** The position of each id in `#bytes`. */
   readonly #executionIds: number[] = [];
   readonly #jobIds: number[] = [];
@@ -57,6 +61,7 @@ export class Batch {
     for (const kind of this.#newKinds) table.push(kind);
     this.#kinds = this.#executionIds.map((_, index) => table[this.#kindIndexes[index] ?? 0] as JobKind);
     this.upstreams = new Map(this.header.upstreams.map((one) => [one.executionId, one]));
+    this.#hasAnyEntries = Object.keys(this.header.journalEntries).length > 0;
   }
 
   get size(): number {
@@ -79,6 +84,11 @@ export class Batch {
   executionKey(index: number): IdKey {
     const at = this.#executionIds[index] as number;
     return this.#view.getUint32(at + 4, true) ? this.executionId(index) : this.#view.getUint32(at, true);
+  }
+
+  /** Whether earlier runs of the execution have written to its journal. */
+  hasJournalEntries(index: number): boolean {
+    return this.#hasAnyEntries && String(this.executionId(index)) in this.header.journalEntries;
   }
 
   jobId(index: number): bigint {

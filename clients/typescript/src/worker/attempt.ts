@@ -2,10 +2,11 @@
 
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { ExecutionStopped, Shutdown, type StopReason } from "../failures.js";
-import type { Flow } from "../flow.js";
+import { Flow } from "../flow/flow.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Batch } from "../session/batch.js";
 import type { LeaseStates } from "../session/shared.js";
+import type { Handlers } from "./handlers.js";
 
 /** A batch that has reached the handler thread. `next` is the index of the first lease that it has not tried to begin. */
 export interface Arrival {
@@ -17,6 +18,7 @@ export interface Arrival {
 
 interface Owner {
   readonly backend: Backend;
+  readonly handlers: Handlers;
   readonly isDraining: boolean;
   onProgress(attempt: Attempt): void;
 }
@@ -25,6 +27,9 @@ export class Attempt implements AttemptState {
   readonly execution: Execution;
   readonly serial: number;
   readonly states: LeaseStates;
+  readonly #hasJournal: boolean;
+  /** Whether earlier runs have written to the journal. */
+  readonly hasEntries: boolean;
   progress?: ProgressReport;
   flow?: Flow;
   /** Why the handler was first stopped. */
@@ -40,6 +45,8 @@ export class Attempt implements AttemptState {
   ) {
     this.serial = firstSerial + index;
     this.states = states;
+    this.#hasJournal = batch.header.hasJournals;
+    this.hasEntries = batch.hasJournalEntries(index);
     this.execution = new Execution(batch, index, owner.backend, this);
   }
 
@@ -54,6 +61,19 @@ export class Attempt implements AttemptState {
     this.#drain ??= new AbortController();
     if (this.owner.isDraining) this.drain();
     return this.#drain.signal;
+  }
+
+  openFlow(): Flow {
+    const { backend, handlers } = this.owner;
+    this.flow ??= new Flow({
+      execution: this.execution,
+      cluster: backend,
+      strict: !!handlers.byName.get(this.execution.job.handler)?.strict,
+      hasJournal: this.#hasJournal,
+      hasEntries: this.hasEntries,
+      log: (text) => handlers.log("warn", text),
+    });
+    return this.flow;
   }
 
   report(progress: ProgressReport): void {

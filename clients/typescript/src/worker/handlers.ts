@@ -16,6 +16,7 @@ export type ErrorHook = (error: unknown, execution: Execution) => unknown;
 export interface Handler {
   payload: Decoder<unknown>;
   result?: Decoder<unknown>;
+  strict?: boolean;
   run(payload: unknown, execution: Execution): unknown;
 }
 

@@ -2,7 +2,7 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Backend } from "../execution.js";
-import { ExecutionStopped, failureOf, Shutdown, type StopReason, unwrapShutdown } from "../failures.js";
+import { ExecutionStopped, failureOf, Shutdown, type StopReason, Suspended, unwrapShutdown } from "../failures.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "../session/batch.js";
 import { type BatchMessage, LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
@@ -32,7 +32,7 @@ export class Runner {
   readonly #timedOut = new WeakSet<Attempt>();
 
   constructor(
-    private readonly handlers: Handlers,
+    readonly handlers: Handlers,
     private readonly concurrency: number,
     readonly backend: Backend,
     private readonly liveness: Liveness,
@@ -122,13 +122,13 @@ export class Runner {
     try {
       value = this.handlers.call(arrival.batch.payload(index), attempt.execution);
     } catch (thrown) {
-      this.#end(attempt, undefined, thrown);
+      this.#onThrow(attempt, thrown);
       return false;
     }
     if (typeof (value as PromiseLike<unknown> | undefined)?.then === "function") {
       Promise.resolve(value).then(
         (resolved) => this.#onReturn(attempt, resolved),
-        (thrown) => this.#end(attempt, undefined, thrown),
+        (thrown) => this.#onThrow(attempt, thrown),
       );
       return true;
     }
@@ -137,22 +137,38 @@ export class Runner {
   }
 
   #onReturn(attempt: Attempt, value: unknown): void {
-    let result: Encoded | undefined;
-    let thrown: unknown;
+    let result: Encoded;
     try {
       result = this.handlers.encodeResult(value, attempt.execution);
     } catch (error) {
-      thrown = error;
+      this.#onThrow(attempt, error);
+      return;
     }
-    this.#end(attempt, result, thrown);
+    if (attempt.flow || attempt.hasEntries) this.#endFlow(attempt, result);
+    else this.#end(attempt, result, undefined);
+  }
+
+  #endFlow(attempt: Attempt, { data, encoding }: Encoded): void {
+    // The application may reuse its buffer while the journal is checked.
+    const result = { data: new Uint8Array(data), encoding };
+    attempt
+      .openFlow()
+      .onReturn()
+      .then(
+        () => this.#end(attempt, result, undefined),
+        (error) => this.#end(attempt, undefined, error),
+      );
+  }
+
+  #onThrow(attempt: Attempt, thrown: unknown): void {
+    if (attempt.flow) void attempt.flow.onThrow(thrown).then((error) => this.#end(attempt, undefined, error));
+    else this.#end(attempt, undefined, thrown);
   }
 
   #end(attempt: Attempt, result: Encoded | undefined, thrown: unknown): void {
     const { states, index } = attempt;
     states.endedMs[index] = wallMs();
-    const overruled = attempt.flow?.overrule(!!result);
-    if (overruled) this.#reportOutcome(attempt, undefined, overruled);
-    else if (!result || attempt.progress || !states.succeed(index, result))
+    if (!result || attempt.progress || !states.succeed(index, result))
       this.#reportOutcome(attempt, result, unwrapShutdown(thrown));
     else this.#wakeSession();
     this.#running.delete(attempt.serial);
@@ -167,7 +183,7 @@ export class Runner {
     const { serial, states, index, progress } = attempt;
     const failure = value ? undefined : failureOf(thrown);
     // A handler that yields to the drain makes an orderly release too.
-    if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1 && !attempt.flow?.suspended)
+    if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1 && !(thrown instanceof Suspended))
       failure.errorClass = new Shutdown().name;
     // Posting a view would clone its whole buffer.
     const result = value && {

@@ -5,13 +5,16 @@ import type { Client } from "../client.js";
 import { invalid } from "../errors.js";
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { Shutdown, Snooze, unwrapShutdown } from "../failures.js";
+import { Flow } from "../flow/flow.js";
+import type { JournalEntry } from "../gen/raftsched/v1/child_pb.js";
 import { LeaseBatchSchema, UpstreamState } from "../gen/raftsched/v1/worker_pb.js";
 import { encodePayload } from "../job-options.js";
 import { checkOptions, type Shape } from "../options.js";
 import { Batch } from "../session/batch.js";
 import type { Task } from "../task.js";
-import { decodeResult, encode, json } from "../values.js";
+import { decodeResult, type Encoded, encode, json } from "../values.js";
 import type { Handlers } from "./handlers.js";
+import { testCluster } from "./test-cluster.js";
 
 /** The circumstances of an attempt in a test. */
 export interface TestOptions {
@@ -25,6 +28,10 @@ export interface TestOptions {
   upstreams?: Record<string, unknown>;
   /** The completed dedup keys. Pass the same map to several attempts, and they share their keys. */
   keys?: Map<string, Uint8Array>;
+  /** Receives the steps and patches. Attempts that get the same array are runs of one execution. */
+  journal?: JournalEntry[];
+  /** Default: as the handler is registered, and false in `testExecution`. */
+  strict?: boolean;
   signal?: AbortSignal;
   draining?: AbortSignal;
   /** Becomes `execution.client`. It needs only the methods that the handler calls. */
@@ -39,6 +46,8 @@ const TEST_OPTIONS: Shape<TestOptions> = {
   lastProgress: "anything",
   upstreams: "an object",
   keys: "an object",
+  journal: "a list",
+  strict: "a boolean",
   signal: "an AbortSignal",
   draining: "an AbortSignal",
   client: "an object",
@@ -47,7 +56,7 @@ const TEST_OPTIONS: Shape<TestOptions> = {
 
 /** Returns an Execution that needs no cluster, for a test that calls a handler's function directly. */
 export function testExecution(options: TestOptions = {}): Execution {
-  return executionOf({ handler: "test", defaults: {} }, "", options);
+  return runOf({ handler: "test", defaults: {} }, "", options).execution;
 }
 
 export async function testAttempt<R>(
@@ -58,10 +67,16 @@ export async function testAttempt<R>(
 ): Promise<R> {
   if (!handlers.byName.has(task.handler)) throw invalid("task", `this worker has no handler "${task.handler}"`);
   const { payload, contentType } = encodePayload(value, task.payload);
-  const execution = executionOf(task, contentType, options);
+  const { execution, flow } = runOf(task, contentType, options, handlers);
   try {
-    const { data, encoding } = handlers.encodeResult(await handlers.call(payload, execution), execution);
-    return decodeResult(task.result, data, encoding);
+    let result: Encoded;
+    try {
+      result = handlers.encodeResult(await handlers.call(payload, execution), execution);
+    } catch (thrown) {
+      throw await flow.onThrow(thrown);
+    }
+    await flow.onReturn();
+    return decodeResult(task.result, result.data, result.encoding);
   } catch (thrown) {
     const error = unwrapShutdown(thrown);
     if (!(error instanceof Snooze || execution.signal.aborted)) handlers.onFailure(error, execution);
@@ -70,11 +85,12 @@ export async function testAttempt<R>(
   }
 }
 
-function executionOf(
+function runOf(
   { handler, defaults }: Pick<Task<unknown>, "handler" | "defaults">,
   contentType: string,
   options: TestOptions,
-): Execution {
+  handlers?: Handlers,
+): { execution: Execution; flow: Flow } {
   checkOptions(options, TEST_OPTIONS);
   const { namespace = "default", queue = "default", tenant, maxAttempts = 3 } = defaults;
   // The execution and its job have the id 1, and the upstreams have the following ids.
@@ -92,30 +108,35 @@ function executionOf(
     upstreams: [{ executionId: 1n, executions: upstreams }],
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });
-  const keys = options.keys ?? new Map<string, Uint8Array>();
   const backend: Backend = {
+    ...testCluster(options.keys ?? new Map(), options.journal ?? []),
     get client() {
       if (!options.client) throw invalid("client", "the handler uses execution.client, so the test must pass one");
       return options.client as Client;
-    },
-    async call({ name }) {
-      throw new Error(`${name} needs a cluster: test this handler against \`raftsched dev\``);
     },
     async result(id, decode) {
       const { data, encoding } = encode(upstreams.find(({ executionId }) => executionId === id)?.result);
       return decodeResult(decode, data, encoding);
     },
-    claim: async ({ key = "" }) => ({
-      claimed: !keys.has(key),
-      completed: keys.has(key),
-      result: keys.get(key) ?? new Uint8Array(),
-    }),
-    complete: async ({ key = "", result }) => keys.set(key, Buffer.from(result ?? [])),
   };
-  return new Execution(new Batch(toBinary(LeaseBatchSchema, batch)), 0, backend, attemptOf(options));
+  const attempt = { ...attemptOf(options), openFlow: () => flow };
+  const execution = new Execution(new Batch(toBinary(LeaseBatchSchema, batch)), 0, backend, attempt);
+  const flow: Flow = new Flow({
+    execution,
+    cluster: backend,
+    strict: options.strict ?? !!handlers?.byName.get(handler)?.strict,
+    hasJournal: true,
+    hasEntries: !!options.journal?.length,
+    log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),
+  });
+  return { execution, flow };
 }
 
-function attemptOf({ signal = new AbortController().signal, draining, onProgress }: TestOptions): AttemptState {
+function attemptOf({
+  signal = new AbortController().signal,
+  draining,
+  onProgress,
+}: TestOptions): Omit<AttemptState, "openFlow"> {
   const drain = new AbortController();
   if (draining?.aborted) drain.abort(new Shutdown());
   else draining?.addEventListener("abort", () => drain.abort(new Shutdown()));

@@ -4,9 +4,9 @@ import { hostname } from "node:os";
 import { type Config, checkedConfig, checkedMs } from "../config.js";
 import { invalid } from "../errors.js";
 import type { Execution } from "../execution.js";
-import { checkType } from "../options.js";
+import { checkOptions, checkType } from "../options.js";
 import type { Settings } from "../session/shared.js";
-import type { Fixed, Task } from "../task.js";
+import type { Fixed, HandlerOptions, Task } from "../task.js";
 import type { Decoder } from "../values.js";
 import { type ErrorHook, type Handler, Handlers, type Logger, type Middleware } from "./handlers.js";
 import { serve } from "./serve.js";
@@ -57,8 +57,12 @@ export class Worker {
     };
   }
 
-  /** Registers the function for a task's jobs. */
-  handle<P, R>(task: Task<P, R>, handler: (payload: P, execution: Execution) => Fixed<R> | PromiseLike<Fixed<R>>): this;
+  /** Registers the function for a task's jobs. The options override those of the task. */
+  handle<P, R>(
+    task: Task<P, R>,
+    handler: (payload: P, execution: Execution) => Fixed<R> | PromiseLike<Fixed<R>>,
+    options?: HandlerOptions,
+  ): this;
   /**
    * Registers the function for jobs with this handler name. `decode` is `json()`, `text` or `bytes`. If it throws, the
    * execution fails permanently. The function's result is stored: bytes and strings unchanged, any other value as JSON.
@@ -66,14 +70,21 @@ export class Worker {
    * A thrown error fails the attempt, and the job's retry policy decides whether to retry. The function should end soon
    * after `execution.signal` aborts.
    */
-  handle<T>(name: string, decode: Decoder<T>, handler: (payload: T, execution: Execution) => unknown): this;
-  handle(...given: [Task<unknown>, Handler["run"]] | [string, Decoder<unknown>, Handler["run"]]): this {
-    if (given.length !== (typeof given[0] === "string" ? 3 : 2)) {
-      throw invalid("handle", "takes a task and a function, or a name, a decoder and a function");
+  handle<T>(
+    name: string,
+    decode: Decoder<T>,
+    handler: (payload: T, execution: Execution) => unknown,
+    options?: HandlerOptions,
+  ): this;
+  handle(target: Task<unknown> | string, ...rest: unknown[]): this {
+    const task = typeof target === "string" ? ({ handler: target, payload: rest.shift() } as Task<unknown>) : target;
+    if (!rest.length || rest.length > 2 || typeof rest[1] === "function") {
+      throw invalid("handle", "takes a task and a function, or a name, a decoder and a function, and then any options");
     }
-    if (given.length === 3) return this.#add(given[0], { payload: given[1], run: given[2] });
-    const [{ handler, payload, result, defaults }, run] = given;
-    return this.#add(handler, { payload, result, run }, defaults?.queue);
+    const [run, options = {}] = rest as [Handler["run"], HandlerOptions?];
+    checkOptions(options, { strict: "a boolean" });
+    const { handler, payload, result, strict, defaults } = task;
+    return this.#add(handler, { payload, result, run, strict: options.strict ?? strict }, defaults?.queue);
   }
 
   /** Adds middleware around all handlers. The first that is added is the outermost. */

@@ -1,0 +1,242 @@
+/** The spawns, waits and patches of one run of a handler, and the checks at its end. */
+
+import { create } from "@bufbuild/protobuf";
+import { status } from "@grpc/grpc-js";
+import type { NewJob } from "../client.js";
+import { invalid } from "../errors.js";
+import { failureOf, PermanentError, Snooze, Suspended, WaitTimeout } from "../failures.js";
+import {
+  ChildService,
+  type JournalEntry,
+  JournalEntrySchema,
+  JournalOutcome,
+  JournalEntryType as Type,
+  WaitOutcome,
+} from "../gen/raftsched/v1/child_pb.js";
+import { duration } from "../job-options.js";
+import { checkOptions, checkType } from "../options.js";
+import { type Decoder, decodeStored } from "../values.js";
+import { Children, failureOfWait, type Items, pagesOf } from "./children.js";
+import { identityOf } from "./journal.js";
+import type { Overlap } from "./overlaps.js";
+import { checkName, lateCall, permanentIf, Run, type RunSettings } from "./run.js";
+import { Steps } from "./steps.js";
+
+export interface WaitOptions {
+  /** Throws WaitTimeout this long after the first run reached the wait, and again in later runs. Default: never. */
+  timeoutMs?: number;
+  /** Ends the wait as soon as one child has failed. The others continue, unless the handler cancels them. */
+  failFast?: boolean;
+  /** Declares that children may fail. A strict handler then gets no ChildFailed from this wait. */
+  allowFailures?: boolean;
+}
+
+type WaitTarget = Partial<Pick<JournalEntry, "afterSpawn" | "throughSpawn" | "failFast" | "signals">>;
+
+/** A run gets its Flow at its first step, spawn, wait or patch, or at its return if its journal has entries. */
+export class Flow {
+  /** Whether the handler has declared that it returns before the end of its journal. */
+  endsEarly = false;
+  readonly steps: Steps;
+  readonly #run: Run;
+  #uploads = 0;
+  /** The next wait for children covers the spawns with afterSpawn < number <= throughSpawn. */
+  readonly #spawns = { afterSpawn: 0, throughSpawn: 0 };
+  readonly #spawnKeys = new Map<number, string>();
+  /** Counts the waits that have had an outcome, by what they waited for. */
+  readonly #repeats = new Map<string, number>();
+  readonly #patches = new Map<string, Promise<boolean>>();
+
+  constructor(settings: RunSettings) {
+    this.#run = new Run(settings);
+    this.steps = new Steps(this.#run);
+  }
+
+  spawn<T, R>(key: string, items: Items<T>, describe: (item: T) => NewJob, decode: Decoder<R>): Promise<Children<R>> {
+    return this.#during("spawn", key, async (overlap) => {
+      checkType("decode", decode, "a function");
+      const { settled } = await this.#run.reach({ type: Type.SPAWN, name: key });
+      const { spawn, count } = settled
+        ? { spawn: settled.spawn, count: settled.children?.total ?? 0 }
+        : await this.#upload(key, pagesOf(items, describe), overlap);
+      this.#spawns.throughSpawn = Math.max(this.#spawns.throughSpawn, spawn);
+      this.#spawnKeys.set(spawn, key);
+      return new Children(this.#run, { spawn, name: key, results: settled?.results ?? [] }, count, decode);
+    });
+  }
+
+  waitForChildren(options: WaitOptions): Promise<void> {
+    return this.#wait(async () => {
+      checkOptions(options, { timeoutMs: "a number", failFast: "a boolean", allowFailures: "a boolean" });
+      const target = { ...this.#spawns, failFast: options.failFast ?? false };
+      const { children, failedSpawns } = await this.#outcomeOf(target, options, "all children ended");
+      if (!children?.unfinished) this.#spawns.afterSpawn = target.throughSpawn;
+      if (options.allowFailures) for (const spawn of failedSpawns) this.#run.unhandled.onNoticed(spawn);
+      else if (failedSpawns.length && this.#run.settings.strict) throw await failureOfWait(this.#run, failedSpawns);
+    });
+  }
+
+  waitForSignal<T>(name: string, decode: Decoder<T>, options: WaitOptions): Promise<T> {
+    return this.#wait(async () => {
+      if (!name) throw invalid("name", "must not be empty");
+      return (await this.#firstSignal([name], decode, options)).value;
+    });
+  }
+
+  waitAny<N extends string, T>(names: readonly N[], decode: Decoder<T>, options: WaitOptions) {
+    return this.#wait(async () => {
+      checkType("names", names, "a list of strings");
+      if (!names.length || !names.every(Boolean)) throw invalid("names", "must have at least one name, and none empty");
+      return this.#firstSignal([...new Set(names)], decode, options);
+    });
+  }
+
+  async patched(name: string): Promise<boolean> {
+    checkName("patch", name);
+    this.#run.admit(this.steps.mayBeInside);
+    this.#run.requireJournal("patched()");
+    const applies = this.#patches.get(name) ?? this.#decidePatch(name);
+    this.#patches.set(name, applies);
+    return applies;
+  }
+
+  /** Ends a run whose handler has returned. Rejects with the error that replaces the result, if there is one. */
+  async onReturn(): Promise<void> {
+    const run = this.#run;
+    if (run.overlaps.active.spawn || run.overlaps.active.wait) {
+      run.end(new PermanentError("the handler has returned during a spawn or a wait: is an await missing?"));
+    }
+    await this.#close();
+    if (run.ended) throw run.ended;
+    await (run.settings.strict ? this.#checkReturn() : this.#checkReturn().catch((error) => this.#logUnsent(error)));
+  }
+
+  /** Ends a run whose handler has thrown. Resolves to the error to report, and never rejects. */
+  async onThrow(thrown: unknown): Promise<unknown> {
+    const run = this.#run;
+    const { ended } = run;
+    await this.#close();
+    if (ended) return ended;
+    // A later call would make the cluster take the failures for handled again.
+    run.end(lateCall());
+    try {
+      const { steps: unhandledSteps, spawns: unhandledSpawns, unrecognized } = run.unhandled.behind(thrown);
+      if (!unhandledSteps.length && !unhandledSpawns.length) return thrown;
+      await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
+      if (!unrecognized) return thrown;
+      // The handler is not at fault, so it gets an original error again without using an attempt.
+      const text = `the step "${unrecognized}" runs again, since its error's class is unknown; add the option errors`;
+      await run.warn(text);
+      return new Snooze(1, text);
+    } catch (error) {
+      this.#logUnsent(error);
+      return thrown;
+    }
+  }
+
+  /**
+   * `Promise.all` rejects while its other steps are in progress, and a retry would repeat those. Only a strict run
+   * waits for them, because another handler may rely on `Promise.race` to abandon a step that hangs.
+   */
+  #close(): Promise<void> {
+    this.#run.closed = true;
+    return (this.#run.settings.strict ? this.steps.called : this.steps.unclaimed).ended();
+  }
+
+  async #checkReturn(): Promise<void> {
+    const run = this.#run;
+    if (!this.endsEarly) {
+      await run.read();
+      const skipped = run.journal.skippedByReturn();
+      if (skipped) await run.onSkipped(skipped, "returned", "declare an early return with endEarly()");
+    }
+    const [ignored] = run.unhandled.ignoredSpawns;
+    if (!ignored) return;
+    const spawn = JSON.stringify(this.#spawnKeys.get(ignored) ?? ignored);
+    await run.warn(
+      `the handler has ignored a failed child of the spawn ${spawn}; ` +
+        "read results() or failed(), or wait with allowFailures",
+    );
+  }
+
+  #logUnsent(error: unknown): void {
+    if (this.#run.settings.execution.signal.aborted) return;
+    this.#run.log(`the journal could not be checked or amended at the handler's end: ${failureOf(error).error}`);
+  }
+
+  async #upload(key: string, pages: ReturnType<typeof pagesOf>, overlap: Overlap) {
+    const run = this.#run;
+    const upload = { ...run.lease, key, upload: ++this.#uploads };
+    for await (const page of pages) {
+      if (run.ended) throw run.ended;
+      const concurrent = run.settings.hasJournal && overlap.concurrent;
+      const response = await run.call(ChildService.method.spawnChildren, { ...upload, ...page, concurrent });
+      if (!response.spawn) continue;
+      run.journal.onRecorded();
+      return response;
+    }
+    throw new Error("the cluster has not completed the spawn at its last page");
+  }
+
+  async #decidePatch(name: string): Promise<boolean> {
+    const run = this.#run;
+    const call = { type: Type.PATCH, name };
+    await run.read();
+    if (run.journal.reach(call)) return true;
+    if (run.journal.hasEntriesAhead) return false;
+    await run.reach(call);
+    return (await run.call(ChildService.method.amendJournal, { ...run.lease, patch: name })).patched;
+  }
+
+  async #firstSignal<N extends string, T>(signals: N[], decode: Decoder<T>, options: WaitOptions) {
+    checkType("decode", decode, "a function");
+    checkOptions(options, { timeoutMs: "a number" });
+    if (signals.length > 1) this.#run.requireJournal("a wait for several signals");
+    const event = `the signal "${signals.join('" or "')}" came`;
+    const { signal, value, encoding } = await this.#outcomeOf({ signals }, options, event);
+    return { name: signal as N, value: decodeStored(`signal ${signal}`, decode, value, encoding) };
+  }
+
+  #wait<T>(body: () => Promise<T>): Promise<T> {
+    const waiting = this.#during("wait", "", body);
+    // A wait rejects in normal use, so a missing `await` must not end the process. `onReturn` reports that mistake.
+    waiting.catch(() => {});
+    return waiting;
+  }
+
+  /** Returns the entry of a wait that is over, or throws WaitTimeout or Suspended. */
+  async #outcomeOf(target: WaitTarget, { timeoutMs }: WaitOptions, event: string): Promise<JournalEntry> {
+    const identity = identityOf({ type: Type.WAIT, ...target });
+    const repeat = this.#repeats.get(identity) ?? 0;
+    // A timeout that is computed from a deadline is negative in a later run.
+    const timeout = duration("timeoutMs", timeoutMs && Math.max(timeoutMs, 0));
+    const { settled } = await this.#run.reach({ type: Type.WAIT, ...target, repeat });
+    const entry = settled ?? (await this.#check(target, repeat, timeout));
+    this.#repeats.set(identity, repeat + 1);
+    this.#run.unhandled.onWait(entry.failedSpawns);
+    if (entry.outcome === JournalOutcome.TIMED_OUT) throw new WaitTimeout(`the wait has timed out before ${event}`);
+    return entry;
+  }
+
+  async #check({ signals = [], ...spawns }: WaitTarget, repeat: number, timeout: ReturnType<typeof duration>) {
+    const run = this.#run;
+    const [signal, ...otherSignals] = signals;
+    const strict = run.settings.hasJournal ? run.settings.strict : undefined;
+    const request = { ...run.lease, ...spawns, signal, otherSignals, repeat, timeout, strict };
+    const { outcome, entry, children, value, encoding } = await run.call(ChildService.method.checkWait, request);
+    if (outcome === WaitOutcome.SUSPEND) throw run.end(new Suspended());
+    run.journal.onRecorded(entry);
+    if (entry && run.settings.hasJournal) return entry;
+    const ending = outcome === WaitOutcome.TIMED_OUT ? JournalOutcome.TIMED_OUT : JournalOutcome.DONE;
+    return create(JournalEntrySchema, { outcome: ending, children, signal, value, encoding });
+  }
+
+  async #during<T>(kind: "spawn" | "wait", name: string, body: (overlap: Overlap) => Promise<T>): Promise<T> {
+    this.#run.admit();
+    try {
+      return await this.#run.overlaps.during(kind, name, body);
+    } catch (error) {
+      throw permanentIf(status.INVALID_ARGUMENT, error);
+    }
+  }
+}

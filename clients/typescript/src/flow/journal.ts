@@ -1,0 +1,94 @@
+/** Compares one run with the journal of the earlier runs, by rules J6 to J8 of docs/journal-protocol.md. */
+
+import { timestampMs } from "@bufbuild/protobuf/wkt";
+import { type JournalEntry, JournalOutcome, JournalEntryType as Type } from "../gen/raftsched/v1/child_pb.js";
+
+const RECENT_PATCH_MS = 3_600_000;
+
+/** The fields that identify a call in every run. */
+export type Call = Pick<JournalEntry, "type"> &
+  Partial<Pick<JournalEntry, "name" | "repeat" | "throughSpawn" | "failFast" | "signals">>;
+
+export class Journal {
+  /** The entries at the start of the run, by position. Those that the run adds are not kept. */
+  readonly #entries: readonly JournalEntry[];
+  readonly #byIdentity: Map<string, JournalEntry>;
+  /** The newest entry of each step's name. */
+  readonly newestSteps: ReadonlyMap<string, JournalEntry>;
+  /** The positions that the run has reached, and the highest of them. */
+  readonly #reached = new Set<number>();
+  #furthest = -1;
+  /** Every required entry before this position is reached. It only rises, so a run looks at each entry once. */
+  #checked = 0;
+
+  constructor(entries: readonly JournalEntry[]) {
+    this.#entries = entries;
+    this.#byIdentity = new Map(entries.map((entry) => [identityOf(entry), entry]));
+    this.newestSteps = new Map(entries.filter(({ type }) => type === Type.STEP).map((entry) => [entry.name, entry]));
+  }
+
+  /** Notes that the run makes this call, and returns its entry if it has one. */
+  reach(call: Call): JournalEntry | undefined {
+    const entry = this.#byIdentity.get(identityOf(call));
+    if (entry) this.onRecorded(entry);
+    return entry;
+  }
+
+  /** Notes that the cluster has recorded a call in this entry, or else in a new one. */
+  onRecorded(entry?: JournalEntry): void {
+    const position = entry?.position ?? this.#entries.length;
+    this.#reached.add(position);
+    this.#furthest = Math.max(this.#furthest, position);
+  }
+
+  /** Whether earlier runs have come further than this one. */
+  get hasEntriesAhead(): boolean {
+    return this.#furthest < this.#entries.length - 1;
+  }
+
+  /** Returns the first entry that the run would skip by sending the call of this entry, or else a new call. */
+  skippedBefore(entry?: JournalEntry): JournalEntry | undefined {
+    for (const end = entry?.position ?? this.#entries.length; this.#checked < end; this.#checked++) {
+      const earlier = this.#entries[this.#checked] as JournalEntry;
+      if (isRequired(earlier) && !this.#reached.has(earlier.position)) return earlier;
+    }
+    return undefined;
+  }
+
+  /** Returns an entry that the run would skip by returning. */
+  skippedByReturn(): JournalEntry | undefined {
+    const required = this.skippedBefore();
+    if (required || this.#furthest >= this.#entries.length) return required;
+    const calls = this.#entries.filter(({ type }) => type !== Type.PATCH);
+    const last = calls.at(-1);
+    const ending = calls.slice(last?.concurrent ? calls.findLastIndex(({ concurrent }) => !concurrent) + 1 : -1);
+    return ending.some(({ position }) => this.#reached.has(position)) ? undefined : last;
+  }
+
+  /** Whether the run has passed over a recent patch, on its way to the entry that it has skipped or beyond. */
+  hasMissedRecentPatch(skipped: JournalEntry, nowMs: number): boolean {
+    return this.#entries
+      .slice(0, Math.max(skipped.position, this.#furthest))
+      .filter(({ type, position }) => type === Type.PATCH && !this.#reached.has(position))
+      .some(({ startTime }) => startTime && nowMs - timestampMs(startTime) < RECENT_PATCH_MS);
+  }
+}
+
+/** Whether the entry's outcome is final, so that it answers its call. */
+export function isSettled({ outcome, handled }: JournalEntry): boolean {
+  return handled || outcome === JournalOutcome.DONE || outcome === JournalOutcome.RESULT_LOST;
+}
+
+function isRequired(entry: JournalEntry): boolean {
+  return entry.type !== Type.PATCH && !entry.concurrent && (entry.type !== Type.STEP || isSettled(entry));
+}
+
+export function identityOf({ type, name = "", repeat = 0, throughSpawn = 0, failFast, signals = [] }: Call): string {
+  return `${type} ${repeat} ${type === Type.WAIT ? JSON.stringify([throughSpawn, !!failFast, signals]) : name}`;
+}
+
+export function describe({ type, name = "", signals = [] }: Call): string {
+  if (type === Type.CANCEL) return `the cancel of the spawn "${name}"`;
+  if (type !== Type.WAIT) return `the ${Type[type]?.toLowerCase()} "${name}"`;
+  return signals.length ? `the wait for the signal "${signals.join('" or "')}"` : "the wait for children";
+}

@@ -1,0 +1,175 @@
+/** What all calls of one run share: the cluster, the journal, and the error that has ended the run. */
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { status } from "@grpc/grpc-js";
+import type { Client } from "../client.js";
+import { isFromNetwork, isRetryable, RaftschedError } from "../errors.js";
+import { JournalMismatch, PermanentError, Snooze } from "../failures.js";
+import { ChildService, type JournalEntry, JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
+import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "../gen/raftsched/v1/dedup_pb.js";
+import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
+import { mask } from "../masking.js";
+import { AnswerOrder } from "./answer-order.js";
+import { type Call, describe, isSettled, Journal } from "./journal.js";
+import { Overlaps } from "./overlaps.js";
+import { Unhandled } from "./unhandled.js";
+
+const MAX_NAME = 150;
+const FULL_DISKS_SNOOZE_MS = 30_000;
+const OLD_CODE_SNOOZE_MS = 5_000;
+
+export interface Cluster extends Pick<Client, "call"> {
+  claim(
+    request: MessageInitShape<typeof ClaimRequestSchema>,
+    signal: AbortSignal,
+  ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result">>;
+  complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<unknown>;
+}
+
+export interface RunSettings {
+  readonly execution: {
+    readonly id: bigint;
+    readonly jobId: bigint;
+    readonly token: bigint;
+    readonly idempotencyKey: string;
+    readonly job: JobKind;
+    readonly signal: AbortSignal;
+    readonly draining: AbortSignal;
+  };
+  readonly cluster: Cluster;
+  readonly strict: boolean;
+  /** Whether the cluster keeps a journal under this lease, and whether earlier runs have written to it. */
+  readonly hasJournal: boolean;
+  readonly hasEntries: boolean;
+  log(text: string): void;
+}
+
+export class Run {
+  /** Refuses all further calls, and replaces the handler's outcome. Only `end` sets it, and only once. */
+  ended?: unknown;
+  /** Set when the handler has returned or thrown. It refuses the calls of code that the handler has left running. */
+  closed = false;
+  /** Empty until `read` has resolved. */
+  journal = new Journal([]);
+  readonly lease: { executionId: bigint; token: bigint };
+  readonly overlaps = new Overlaps();
+  readonly order = new AnswerOrder();
+  readonly unhandled: Unhandled;
+  #reading?: Promise<void>;
+  #warning?: Promise<unknown>;
+
+  constructor(readonly settings: RunSettings) {
+    this.lease = { executionId: settings.execution.id, token: settings.execution.token };
+    this.unhandled = new Unhandled(settings.strict);
+  }
+
+  /** A call without an answer ends the run, because it may have taken effect (rule J4). */
+  readonly call: Client["call"] = (method, request) => {
+    const { signal } = this.settings.execution;
+    return this.settings.cluster.call(method, request, { signal }).catch((error) => {
+      throw signal.aborted || isUnanswered(error) ? this.end(error) : outcomeOfRefusal(error);
+    });
+  };
+
+  /** Ends the run, unless it has ended already. Returns the error to throw. */
+  end(error: unknown): unknown {
+    this.ended ??= error;
+    return this.ended;
+  }
+
+  /** Throws unless the run may make another call. */
+  admit(isInsideStep = false): void {
+    if (this.ended) throw this.ended;
+    if (this.closed && !isInsideStep) throw lateCall();
+    if (this.settings.strict) this.requireJournal("a strict handler");
+  }
+
+  requireJournal(feature: string): void {
+    if (this.settings.hasJournal) return;
+    const message = `${feature} needs cluster level 5: upgrade every node to 0.5.0 or newer`;
+    throw this.end(new RaftschedError(status.FAILED_PRECONDITION, "NODE_TOO_OLD", message));
+  }
+
+  read(): Promise<void> {
+    this.#reading ??= this.#read().catch((error) => Promise.reject(this.end(error)));
+    return this.#reading;
+  }
+
+  /** Finds a call's entry. Unless that is `settled`, the call has been compared with the journal, and is to be sent. */
+  async reach(call: Call): Promise<{ entry?: JournalEntry; settled?: JournalEntry }> {
+    if (call.type !== JournalEntryType.PATCH) this.unhandled.onCall();
+    await this.read();
+    const entry = this.journal.reach(call);
+    if (entry && isSettled(entry)) return { entry, settled: entry };
+    // Meanwhile, the other calls of a `Promise.all` reach their entries.
+    await this.order.turn();
+    const skipped = this.journal.skippedBefore(entry);
+    if (skipped) await this.onSkipped(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
+    if (this.ended) throw this.ended;
+    return { entry };
+  }
+
+  /** Applies rule J7 to a run that has left its journal. */
+  async onSkipped(entry: JournalEntry, action: string, advice: string): Promise<void> {
+    const skipped = `${describe(entry)}, which is entry ${entry.position} of its journal`;
+    const text = `the handler has ${action} without reaching ${skipped}; decide branches in steps, and ${advice}`;
+    if (!this.settings.strict) return this.warn(text);
+    const isOldCode = this.journal.hasMissedRecentPatch(entry, Date.now());
+    throw this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
+  }
+
+  /** Logs and stores the run's first warning. */
+  async warn(text: string): Promise<void> {
+    if (!this.#warning) {
+      this.log(text);
+      this.#warning = this.call(ChildService.method.amendJournal, { ...this.lease, warning: mask(text) });
+    }
+    await this.#warning.catch((error) => Promise.reject(this.end(error)));
+  }
+
+  log(text: string): void {
+    const { jobId, job } = this.settings.execution;
+    this.settings.log(`job ${jobId} (${job.handler}): ${text}`);
+  }
+
+  async #read(): Promise<void> {
+    if (!this.settings.hasEntries) return;
+    const entries = [];
+    let pageToken = "";
+    do {
+      const page = await this.call(ChildService.method.getJournal, { ...this.lease, pageSize: 1_000, pageToken });
+      entries.push(...page.entries);
+      pageToken = page.nextPageToken;
+    } while (pageToken);
+    this.journal = new Journal(entries);
+  }
+}
+
+export function checkName(kind: "step" | "patch", name: string): void {
+  if (typeof name !== "string" || !name || [...name].length > MAX_NAME) {
+    throw new PermanentError(`a ${kind}'s name must have 1 to ${MAX_NAME} characters`);
+  }
+}
+
+/** The error for a call after the handler's end. The cluster gives the same reason once it knows of that end. */
+export function lateCall(): RaftschedError {
+  return new RaftschedError(status.FAILED_PRECONDITION, "LEASE_OVER", "the handler has ended: is an await missing?");
+}
+
+/** Turns the cluster's refusal of a call into the error that the attempt should end with. */
+export function outcomeOfRefusal(error: unknown): unknown {
+  const areDisksFull = error instanceof RaftschedError && error.reason === "DISKS_NEARLY_FULL";
+  if (areDisksFull) return new Snooze(FULL_DISKS_SNOOZE_MS, error.message);
+  return permanentIf(status.FAILED_PRECONDITION, permanentIf(status.INVALID_ARGUMENT, error));
+}
+
+/** Makes a refusal with this code permanent, if the next attempt would get it too. */
+export function permanentIf(code: status, error: unknown): unknown {
+  if (!(error instanceof RaftschedError) || ["LEASE_OVER", "NODE_TOO_OLD"].includes(error.reason)) return error;
+  return error.code === code && !isRetryable(error) ? new PermanentError(error.message, { cause: error }) : error;
+}
+
+function isUnanswered(error: unknown): boolean {
+  if (!(error instanceof RaftschedError)) return false;
+  return isRetryable(error) || isFromNetwork(error) || error.reason === "OUTCOME_UNKNOWN";
+}

@@ -1,0 +1,159 @@
+/** Stores what a step has thrown, and rebuilds it (rule J3). JavaScript cannot find a class by its name. */
+
+import { inspect } from "node:util";
+import { RaftschedError } from "../errors.js";
+import { failureOf, isError, PermanentError, RetryAfter, type RetryRules, rebuiltErrors } from "../failures.js";
+import type { StepError } from "../gen/raftsched/v1/child_pb.js";
+import { mask } from "../masking.js";
+import { parseIfJson } from "../values.js";
+
+const MAX_MESSAGE_BYTES = 4 << 10;
+const MAX_DETAILS_BYTES = 16 << 10;
+const MAX_SEEN_CLASSES = 1_000;
+/** Values that are nested deeper or are longer are omitted. The first limits with which an error fits are used. */
+const LIMITS = [
+  { depth: 5, length: 8_000 },
+  { depth: 3, length: 200 },
+  { depth: 1, length: 200 },
+  { depth: 0, length: 0 },
+];
+/** The properties in which errors carry credentials, above all those of HTTP clients. */
+const SECRET = /^(auth|config|headers|options|req|request)$|(authorization|cookies?|password|secret|token|api.?key)$/i;
+const BUILT_IN: ErrorClass[] = [
+  ...[AggregateError, DOMException, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError],
+  ...[PermanentError, RaftschedError, RetryAfter],
+];
+
+export type ErrorClass = abstract new (...parameters: never[]) => Error;
+export type StoredError = Pick<StepError, "message" | "errorClass" | "details">;
+
+/**
+ * Stands for an error that a step has thrown, if its class is not among the step's `errors`. It has the original's
+ * name, message, cause and JSON properties. If the handler does not catch it, it is retried as the original would be.
+ */
+export class StepFailed extends Error {
+  [property: string]: unknown;
+}
+
+/** A thrown value as JSON. Within `properties`, another error has the form `{ $error: Details }`, as the whole has. */
+interface Details {
+  rules: RetryRules;
+  /** The name of the constructor, and the error's `name`. Both are unset if the value is no error. */
+  className?: string;
+  name?: string;
+  /** Unset at the top, where StepError has it. */
+  message?: string;
+  /** An error's properties, or else the thrown value itself. */
+  properties?: unknown;
+}
+
+/** The prototypes of the errors that steps have thrown in this process, by the names of all their classes. */
+const seen = new Map<string, object>();
+
+export function storeError(thrown: unknown): StoredError {
+  const { errorClass = "Error", error } = failureOf(thrown);
+  try {
+    for (const limits of LIMITS) {
+      const details = Buffer.from(JSON.stringify({ $error: detailsOf(thrown, limits, []) }));
+      if (details.length <= MAX_DETAILS_BYTES) return { errorClass, message: messageOf(thrown), details };
+    }
+    return { errorClass, message: messageOf(thrown), details: new Uint8Array() };
+  } catch (problem) {
+    // The step's failure must be recorded, even if the thrown value refuses to be read.
+    return { errorClass, message: messageOf(`${error}\n${failureOf(problem).error}`), details: new Uint8Array() };
+  }
+}
+
+/** For a strict handler, the result depends only on the arguments, so that it is the same in every process. */
+export function rebuildError(stored: StoredError, listed: readonly ErrorClass[], strict: boolean) {
+  const { errorClass, message } = stored;
+  // The SDK of another language writes other details.
+  const details = (parseIfJson(stored.details) as { $error?: Details } | undefined)?.$error ?? {
+    rules: { errorClass, errorBases: [], permanent: false, retryAfterMs: 0 },
+    className: errorClass,
+    name: errorClass,
+  };
+  if (!strict && details.name === undefined) return { error: revive(details.properties), lacksClass: false };
+  const error = errorOf({ ...details, message });
+  const isListed = listed.some((one) => error instanceof one);
+  return { error, lacksClass: !isListed && error.constructor.name !== details.className };
+
+  function errorOf(details: Details): Error {
+    const prototype = prototypeOf(details, listed, strict);
+    const name = (prototype && details.name) ?? details.rules.errorClass;
+    // No constructor of the application is called, because its parameters are unknown.
+    const error = prototype === DOMException.prototype ? new DOMException(details.message, name) : new Error();
+    Object.setPrototypeOf(error, prototype ?? StepFailed.prototype);
+    const properties = isPlain(details.properties) ? (revive(details.properties) as object) : {};
+    const defaults = error instanceof AggregateError ? { errors: [] } : {};
+    for (const [key, value] of Object.entries({ ...defaults, ...properties, name, message: details.message })) {
+      const enumerable = !["name", "message", "cause"].includes(key);
+      Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
+    }
+    Error.captureStackTrace(error, rebuildError);
+    rebuiltErrors.set(error, details.rules);
+    return error;
+  }
+
+  function revive(value: unknown): unknown {
+    if (Array.isArray(value)) return value.map(revive);
+    if (!isPlain(value)) return value;
+    if ("$error" in value) return errorOf(value.$error as Details);
+    return Object.fromEntries(Object.entries(value).map(([key, part]) => [key, revive(part)]));
+  }
+}
+
+function prototypeOf(
+  { rules, className }: Details,
+  listed: readonly ErrorClass[],
+  strict: boolean,
+): object | undefined {
+  const names = classesOf(rules);
+  const nearest = (classes: readonly ErrorClass[]) =>
+    [className, ...names].flatMap((name) => classes.filter((one) => one.name === name))[0]?.prototype;
+  if (strict) return nearest(listed);
+  return seen.get(names.join()) ?? nearest([...listed, ...BUILT_IN, ...(className === "Error" ? [Error] : [])]);
+}
+
+function classesOf({ errorClass, errorBases }: RetryRules) {
+  return [errorClass, ...errorBases];
+}
+
+function detailsOf(thrown: unknown, limits: (typeof LIMITS)[number], parents: unknown[]): Details {
+  const { errorClass, errorBases, permanent, retryAfterMs } = failureOf(thrown);
+  const rules = { errorClass, errorBases, permanent, retryAfterMs };
+  if (!isError(thrown)) return { rules, properties: jsonPartOf(thrown, parents) };
+  if (!rebuiltErrors.has(thrown) && seen.size < MAX_SEEN_CLASSES) {
+    seen.set(classesOf(rules).join(), Object.getPrototypeOf(thrown));
+  }
+  const { name: _name, message: _message, stack: _stack, ...properties } = propertiesOf(thrown, parents);
+  return { rules, className: thrown.constructor.name, name: mask(String(thrown.name)), properties };
+
+  function propertiesOf(object: object, parents: unknown[]) {
+    const kept = Object.entries(Object.getOwnPropertyDescriptors(object)).filter(
+      ([key]) => key !== "$error" && !SECRET.test(key),
+    );
+    return Object.fromEntries(kept.map(([key, { value }]) => [key, jsonPartOf(value, [...parents, object])]));
+  }
+
+  function jsonPartOf(value: unknown, parents: unknown[]): unknown {
+    if (parents.length > limits.depth || parents.includes(value)) return undefined;
+    if (value === null || typeof value === "number" || typeof value === "boolean") return value;
+    if (isError(value)) return { $error: { ...detailsOf(value, limits, parents), message: messageOf(value) } };
+    if (isPlain(value)) return propertiesOf(value, parents);
+    if (!(typeof value === "string" || Array.isArray(value)) || value.length > limits.length) return undefined;
+    return typeof value === "string" ? mask(value) : value.map((part) => jsonPartOf(part, [...parents, value]));
+  }
+}
+
+function messageOf(thrown: unknown): string {
+  const message = isError(thrown) || (isPlain(thrown) && "message" in thrown) ? thrown.message : thrown;
+  const text = mask(typeof message === "string" ? message : inspect(message, { depth: -1 }));
+  const room = Buffer.alloc(MAX_MESSAGE_BYTES);
+  // `write` leaves out a character that does not fit whole.
+  return room.toString("utf8", 0, room.write(text));
+}
+
+function isPlain(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && [null, Object.prototype].includes(Object.getPrototypeOf(value));
+}

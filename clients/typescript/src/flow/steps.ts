@@ -1,0 +1,209 @@
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J5. */
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { isUint8Array } from "node:util/types";
+import { isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
+import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
+import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
+import { type Decoder, decodeStored, encodeResult, json } from "../values.js";
+import type { Overlap } from "./overlaps.js";
+import { checkName, outcomeOfRefusal, type Run } from "./run.js";
+import { type ErrorClass, rebuildError, type StoredError, storeError } from "./step-errors.js";
+
+export interface StepOptions<T> {
+  /** Reads the result. Default: `json()`. */
+  decode?: Decoder<T>;
+  /**
+   * The classes that the handler tests the step's error against with `instanceof`. They are matched by name. An
+   * instance is rebuilt from its JSON properties, without a call of its constructor.
+   */
+  errors?: readonly ErrorClass[];
+}
+
+interface Step {
+  readonly name: string;
+  /** Final once `#reach` has resolved. */
+  repeat: number;
+  readonly work: () => unknown;
+  readonly errors: readonly ErrorClass[];
+  readonly overlap: Overlap;
+  readonly mayBeInner: boolean;
+}
+
+export class Steps {
+  /** The steps that the handler has called, until they have ended. */
+  readonly called = new Pending();
+  /** The steps that may still add an entry to the journal. */
+  readonly unclaimed = new Pending();
+  /** The steps that were allowed to begin, until their outcomes are stored. */
+  readonly #begun = new Pending();
+  /** Counts each name's errors that are in the journal. */
+  readonly #repeats = new Map<string, number>();
+  /**
+   * A run that is draining or closed begins only inner steps. Before Node.js 24, an AsyncLocalStorage slows down every
+   * promise of the process, so only the functions that are called from then on run in `#inside`. `#untracked` counts
+   * the earlier functions that are in progress. Until those have ended, any step may be an inner one.
+   */
+  #inside?: AsyncLocalStorage<true>;
+  #untracked = 0;
+
+  constructor(private readonly run: Run) {}
+
+  get mayBeInside(): boolean {
+    return this.#untracked > 0 || !!this.#inside?.getStore();
+  }
+
+  async call<T>(name: string, work: () => unknown, { decode, errors }: StepOptions<T>): Promise<T> {
+    const { run, mayBeInside: mayBeInner } = this;
+    checkName("step", name);
+    run.admit(mayBeInner);
+    let answer: JournalEntry | undefined;
+    const outcome = run.overlaps.during("step", name, async (overlap) => {
+      const step = { name, repeat: this.#repeats.get(name) ?? 0, work, errors: errors ?? [], overlap, mayBeInner };
+      const { entry, settled } = await this.unclaimed.add(this.#reach(step));
+      answer = settled;
+      return settled ? this.#recall(step, settled) : this.#begin(step, entry);
+    });
+    const result = await this.called.add(outcome).finally(() => answer && run.order.turn(answer));
+    try {
+      // The first run decodes the value too, so that it sees what later runs will see.
+      return decodeStored(`step ${name}`, decode ?? json(), result, ResultEncoding.JSON_BYTES);
+    } catch (error) {
+      throw run.end(error);
+    }
+  }
+
+  /**
+   * A handler that is not strict may have called the step again because it recognized the error's class. If this
+   * process lacks that class, the call continues with the next of those tries.
+   */
+  async #reach(step: Step): ReturnType<Run["reach"]> {
+    for (; ; step.repeat++) {
+      const found = await this.run.reach({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
+      const wasRetried = found.settled?.handled && !this.run.journal.newestSteps.get(step.name)?.handled;
+      if (!wasRetried || this.run.settings.strict) return found;
+      if (!rebuildError(found.settled?.error as StoredError, step.errors, false).lacksClass) return found;
+    }
+  }
+
+  #recall({ name, repeat, errors }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
+    if (outcome === JournalOutcome.DONE) return value;
+    if (outcome === JournalOutcome.RESULT_LOST) {
+      throw this.run.end(new PermanentError(`the step "${name}" has taken effect, but ${error?.message}`));
+    }
+    const rebuilt = rebuildError(error as StoredError, errors, this.run.settings.strict);
+    this.#repeats.set(name, repeat + 1);
+    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent });
+    throw rebuilt.error;
+  }
+
+  async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
+    const { signal, draining } = this.run.settings.execution;
+    if (signal.aborted) throw this.run.end(signal.reason);
+    if (draining.aborted && !step.mayBeInner) {
+      await this.#begun.ended();
+      throw this.run.end(new Shutdown());
+    }
+    try {
+      return await this.#begun.add(this.#perform(step, entry));
+    } finally {
+      if (!this.#begun.size) this.#inside?.disable();
+    }
+  }
+
+  async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
+    if (entry?.concurrent) step.overlap.concurrent = true;
+    const remembered = await this.unclaimed.add(this.#claim(step, entry));
+    if (remembered) return remembered;
+    const value = await this.#work(step).catch((thrown) => this.#fail(step, thrown));
+    let result: Uint8Array;
+    try {
+      result = encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json()).data;
+    } catch (error) {
+      (error as Error).message += ` (in the step "${step.name}"; after a replay, its result is null)`;
+      if (this.run.settings.hasJournal) await this.#complete(step, { error: storeError(error), resultLost: true });
+      else await this.#complete(step, { result: Buffer.from("null") });
+      throw this.run.end(error);
+    }
+    await this.#complete(step, { result });
+    return result;
+  }
+
+  /** Returns the step's result if the cluster has one. */
+  async #claim(step: Step, entry?: JournalEntry): Promise<Uint8Array | undefined> {
+    const { cluster, execution } = this.run.settings;
+    const request = { ...this.#requestOf(step), executionId: execution.id, keepWhileUnfinished: true };
+    try {
+      const { claimed, completed, result } = await cluster.claim(request, execution.signal);
+      if (!claimed && !completed) throw new KeyBusy(request.key);
+      this.run.journal.onRecorded(entry);
+      return completed ? result : undefined;
+    } catch (error) {
+      throw this.run.end(outcomeOfRefusal(error));
+    }
+  }
+
+  async #work({ work }: Step): Promise<unknown> {
+    if (this.run.closed || this.run.settings.execution.draining.aborted) {
+      this.#inside ??= new AsyncLocalStorage();
+      return this.#inside.run(true, work);
+    }
+    this.#untracked++;
+    try {
+      return await work();
+    } finally {
+      this.#untracked--;
+    }
+  }
+
+  async #fail(step: Step, original: unknown): Promise<never> {
+    const { name, repeat, errors, overlap } = step;
+    const { strict, hasJournal, execution } = this.run.settings;
+    if (!hasJournal || this.run.ended || execution.signal.aborted || unwrapShutdown(original) instanceof Snooze) {
+      throw original;
+    }
+    const stored = storeError(original);
+    await this.#complete(step, { error: stored });
+    this.#repeats.set(name, repeat + 1);
+    const error = strict ? rebuildError(stored, errors, strict).error : original;
+    if (strict && isError(original)) (error as Error).stack = original.stack;
+    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent });
+    throw error;
+  }
+
+  /** A step is completed even if the handler was stopped, so that its work is not repeated. */
+  async #complete(step: Step, outcome: { result?: Uint8Array; error?: StoredError; resultLost?: true }): Promise<void> {
+    const { result, ...failure } = outcome;
+    try {
+      await this.run.settings.cluster.complete({ ...this.#requestOf(step, failure), result });
+    } catch (error) {
+      throw this.run.end(error);
+    }
+  }
+
+  #requestOf({ name, repeat, overlap }: Step, failure = {}) {
+    const { id, job, idempotencyKey, token } = this.run.settings.execution;
+    const step = this.run.settings.hasJournal ? { executionId: id, repeat, ...overlap, ...failure } : undefined;
+    return { namespace: job.namespace, key: `${idempotencyKey}/step/${name}`, token, step };
+  }
+}
+
+/** Counts promises until they settle. */
+class Pending {
+  size = 0;
+  readonly #waiters: (() => void)[] = [];
+
+  /** Returns the same promise, so its awaiter can add the next one before any caller of `ended` continues. */
+  add<T>(promise: Promise<T>): Promise<T> {
+    const remove = () => {
+      if (!--this.size) for (const wake of this.#waiters.splice(0)) wake();
+    };
+    this.size++;
+    promise.then(remove, remove);
+    return promise;
+  }
+
+  async ended(): Promise<void> {
+    while (this.size) await new Promise<void>((wake) => this.#waiters.push(wake));
+  }
+}

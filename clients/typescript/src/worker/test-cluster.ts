@@ -1,0 +1,71 @@
+/** Keeps dedup keys, steps and patches in memory, as a cluster does for one attempt. */
+
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs, timestampMs, timestampNow } from "@bufbuild/protobuf/wkt";
+import { type Call, identityOf } from "../flow/journal.js";
+import type { Cluster } from "../flow/run.js";
+import {
+  type AmendJournalRequest,
+  ChildService,
+  type JournalEntry,
+  JournalEntrySchema,
+  JournalOutcome as Outcome,
+  StepErrorSchema,
+  JournalEntryType as Type,
+} from "../gen/raftsched/v1/child_pb.js";
+
+export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry[]): Cluster {
+  const byIdentity = new Map(journal.map((entry) => [identityOf(entry), entry]));
+  /** The steps that have failed since this attempt last began one. */
+  const failed: JournalEntry[] = [];
+  let lastEndMs = journal.reduce((ms, { endTime }) => Math.max(ms, endTime ? timestampMs(endTime) : 0), Date.now());
+
+  function entryOf(call: Call): JournalEntry {
+    const entry =
+      byIdentity.get(identityOf(call)) ??
+      create(JournalEntrySchema, { ...call, position: journal.length, startTime: timestampNow() });
+    byIdentity.set(identityOf(call), entry);
+    journal[entry.position] = entry;
+    return entry;
+  }
+
+  function recordStep(key: string, call: { repeat?: number; concurrent?: boolean }, fields: Partial<JournalEntry>) {
+    const entry = entryOf({ type: Type.STEP, name: key.replace(/^.*?\/step\//, ""), repeat: call.repeat });
+    entry.concurrent ||= !!call.concurrent;
+    if (fields.outcome !== Outcome.PENDING) entry.endTime = timestampFromMs(++lastEndMs);
+    if (fields.outcome === Outcome.FAILED) failed.push(entry);
+    Object.assign(entry, { error: undefined }, fields);
+  }
+
+  function amend({ patch, unhandledSteps = [] }: Partial<AmendJournalRequest>) {
+    for (const name of unhandledSteps) {
+      const newest = journal.findLast((entry) => entry.type === Type.STEP && entry.name === name);
+      if (newest) newest.handled = false;
+    }
+    if (patch) entryOf({ type: Type.PATCH, name: patch }).outcome = Outcome.DONE;
+    return { patched: !!patch };
+  }
+
+  return {
+    async call({ name }, request) {
+      if (name === ChildService.method.getJournal.name) return { entries: structuredClone(journal) } as never;
+      if (name === ChildService.method.amendJournal.name) return amend(request as object) as never;
+      throw new Error(`${name} needs a cluster: test this handler against \`raftsched dev\``);
+    },
+    async claim({ key = "", step }) {
+      const value = keys.get(key);
+      if (step) {
+        for (const entry of failed.splice(0)) entry.handled = true;
+        recordStep(key, step, value ? { outcome: Outcome.DONE, value } : { outcome: Outcome.PENDING });
+      }
+      return { claimed: !value, completed: !!value, result: value ?? new Uint8Array() };
+    },
+    async complete({ key = "", result, step }) {
+      const value = step?.resultLost ? Buffer.from("null") : Buffer.from(result ?? []);
+      const error = step?.error && create(StepErrorSchema, step.error);
+      const outcome = step?.resultLost ? Outcome.RESULT_LOST : error ? Outcome.FAILED : Outcome.DONE;
+      if (outcome !== Outcome.FAILED) keys.set(key, value);
+      if (step) recordStep(key, step, { outcome, value, error });
+    },
+  };
+}
