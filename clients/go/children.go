@@ -162,15 +162,25 @@ func (c *Children[Out]) unfinished(ctx context.Context) error {
 	return cmp.Or(c.parent.firstFailure(ctx, c.entry.Spawn), ErrChildUnfinished)
 }
 
-// firstFailure returns the error for a spawn's first failed child, or nil if it has none.
+// firstFailure returns the error for a spawn's first failed child, or nil if it has none. Within one page it prefers a
+// dead letter, so that later runs do not name a child which the handler has cancelled because of this error.
 func (f *flow) firstFailure(ctx context.Context, spawn uint32) error {
-	for child, err := range f.listChildren(ctx, spawn, true, 1) {
+	var cancelled []*pb.Child
+	for child, err := range f.listChildren(ctx, spawn, true) {
 		if err != nil {
 			return err
 		}
-		return f.childFailure(spawn, child)
+		if child.State == pb.JobState_JOB_STATE_DEAD_LETTER {
+			return f.childFailure(spawn, child)
+		}
+		if cancelled = append(cancelled, child); len(cancelled) == maxPageJobs {
+			break
+		}
 	}
-	return nil
+	if len(cancelled) == 0 {
+		return nil
+	}
+	return f.childFailure(spawn, cancelled[0])
 }
 
 func (f *flow) childFailure(spawn uint32, child *pb.Child) error {
@@ -211,7 +221,7 @@ func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb
 	return func(yield func(*pb.Child, error) bool) {
 		c.parent.locked(func() { c.parent.failures.notice(c.entry.Spawn) })
 		if len(c.entry.Results) < c.Len() {
-			c.parent.listChildren(ctx, c.entry.Spawn, failedOnly, maxPageJobs)(yield)
+			c.parent.listChildren(ctx, c.entry.Spawn, failedOnly)(yield)
 			return
 		}
 		// The journal has results only if all children have succeeded.
@@ -223,11 +233,11 @@ func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb
 	}
 }
 
-func (f *flow) listChildren(ctx context.Context, spawn uint32, failedOnly bool, pageSize uint32) iter.Seq2[*pb.Child, error] {
+func (f *flow) listChildren(ctx context.Context, spawn uint32, failedOnly bool) iter.Seq2[*pb.Child, error] {
 	return paged(func(token string) ([]*pb.Child, string, error) {
 		page, err := pb.NewChildServiceClient(f.e.client).ListChildren(ctx, &pb.ListChildrenRequest{
 			ExecutionId: f.e.ID, Spawn: spawn, FailedOnly: failedOnly, WithResults: !failedOnly,
-			PageSize: pageSize, PageToken: token,
+			PageSize: maxPageJobs, PageToken: token,
 		})
 		// A read that the handler itself has cancelled does not end the run.
 		if ctx.Err() != context.Canceled {

@@ -352,9 +352,9 @@ func (f *flow) conclude(err error) error {
 			err = f.compare(f.journal.checkReturn)
 		}
 	}
-	if err == nil && len(failures.ignored) > 0 {
+	if ignored := failures.ignored(); err == nil && len(ignored) > 0 {
 		err = f.warn(fmt.Sprintf("the handler has ignored the failed children of spawn %d; read Results or Failed, "+
-			"or wait with AllowFailures", failures.ignored[0]))
+			"or wait with AllowFailures", ignored[0]))
 	}
 	return err
 }

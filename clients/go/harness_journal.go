@@ -60,8 +60,14 @@ func (j *harnessJournal) complete(name string, call *pb.StepCall, result []byte)
 
 func (j *harnessJournal) amend(request *pb.AmendJournalRequest) *pb.AmendJournalResponse {
 	j.hasWarned = j.hasWarned || request.Warning != ""
-	for _, entry := range j.entries {
-		entry.Handled = entry.Handled && !slices.Contains(request.UnhandledSteps, entry.Name)
+	for _, name := range request.UnhandledSteps {
+		// Only the newest entry of a name changes.
+		for _, entry := range slices.Backward(j.entries) {
+			if entry.Type == stepEntry && entry.Name == name {
+				entry.Handled = false
+				break
+			}
+		}
 	}
 	if request.Patch != "" {
 		j.entry(callID{entryType: patchEntry, name: request.Patch}).Outcome = entryDone

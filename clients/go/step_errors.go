@@ -14,6 +14,7 @@ import (
 	"net"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 
 	"google.golang.org/grpc/codes"
@@ -209,7 +210,7 @@ func partOf(err error) (errorPart, map[string]error) {
 		}
 		if field.Type() == reflect.TypeFor[error]() {
 			fields[name] = field.Interface().(error)
-		} else if document, err := json.Marshal(field.Interface()); err == nil {
+		} else if document, err := encodeField(field); err == nil {
 			part.Values[name] = document
 		}
 	}
@@ -223,6 +224,25 @@ func partOf(err error) (errorPart, map[string]error) {
 		part.probe(err)
 	}
 	return part, fields
+}
+
+// encodeField writes a field as JSON. A struct that is no JSON keeps its booleans, numbers and strings. So an
+// *http.Response keeps its status, but not the credentials of its request.
+func encodeField(field reflect.Value) ([]byte, error) {
+	document, err := json.Marshal(field.Interface())
+	if field = reflect.Indirect(field); err == nil || field.Kind() != reflect.Struct {
+		return document, err
+	}
+	scalars := map[string]any{}
+	for name, inner := range exportedFields(field) {
+		if inner.CanInt() || inner.CanUint() || inner.CanFloat() || inner.Kind() == reflect.Bool || inner.Kind() == reflect.String {
+			declared, _ := field.Type().FieldByName(name)
+			if key, _, _ := strings.Cut(declared.Tag.Get("json"), ","); key != "-" {
+				scalars[cmp.Or(key, name)] = inner.Interface()
+			}
+		}
+	}
+	return json.Marshal(scalars)
 }
 
 // probe stores the results of an error's well-known methods.

@@ -34,9 +34,7 @@ func RunStep[T any](ctx context.Context, e *Execution, name string, work func() 
 		if err != nil {
 			return err
 		}
-		if c.id.repeat > 0 {
-			c.locked(func() { c.failures.add(callOutcome{step: name}) })
-		}
+		// A lost result is null, which decode would give to a string as text.
 		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
 			return nil
 		}

@@ -18,13 +18,14 @@ const maxUnhandled = 1000
 type runFailures struct {
 	// calls counts the run's steps, spawns, waits and cancels, including those that the journal has answered.
 	calls int
-	// outcomes lists the errors that the handler has got, and the later successes of failed steps.
+	// outcomes lists the errors that the handler has got.
 	outcomes []callOutcome
 	// lastWait is the value of calls at the last wait, and lastFailed lists that wait's failed spawns.
 	lastWait   int
 	lastFailed []uint32
-	// ignored lists the failed spawns about which a handler that is not strict has not asked.
-	ignored []uint32
+	// reported lists the failed spawns of the waits that have returned no error. noticed lists the spawns that the
+	// handler has asked about or cancelled, or whose failures it has allowed.
+	reported, noticed []uint32
 }
 
 // A callOutcome belongs to a step, to a spawn, or with neither to a wait that has timed out.
@@ -43,18 +44,18 @@ func (r *runFailures) add(outcome callOutcome) {
 	r.outcomes = append(r.outcomes, outcome)
 }
 
-// notice notes that the handler has asked about a spawn's children, or has cancelled them.
-func (r *runFailures) notice(spawn uint32) {
-	if slices.Contains(r.ignored, spawn) {
-		r.ignored = slices.DeleteFunc(slices.Clone(r.ignored), func(other uint32) bool { return other == spawn })
-	}
+func (r *runFailures) notice(spawns ...uint32) { r.noticed = append(r.noticed, spawns...) }
+
+// ignored returns the spawns with failed children of which the handler cannot know.
+func (r *runFailures) ignored() []uint32 {
+	return slices.DeleteFunc(slices.Clone(r.reported), func(spawn uint32) bool { return slices.Contains(r.noticed, spawn) })
 }
 
 // unhandled returns the requests to send before the handler's own error is reported.
 func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJournalRequest) {
 	sources := map[int]bool{}
 	r.findSources(err, sources)
-	steps, spawns := map[string]bool{}, slices.Clone(r.ignored)
+	steps, spawns := map[string]bool{}, r.ignored()
 	namesRecent := !strict && len(sources) == 0
 	if namesRecent {
 		spawns = append(spawns, r.lastFailed...)
@@ -68,9 +69,6 @@ func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJou
 			if outcome.spawn != 0 && sources[i] && !(strict && hasGoneOn) {
 				spawns = append(spawns, outcome.spawn)
 			}
-		case outcome.err == nil:
-			// To repeat the step's failed call would repeat the effect of this one.
-			delete(steps, outcome.step)
 		case !hasGoneOn && !outcome.remembered && !outcome.concurrent:
 			// The cluster has not flagged this failure as handled.
 		case sources[i] && (!strict || outcome.concurrent),
@@ -112,9 +110,9 @@ func (r *runFailures) findSources(err error, sources map[int]bool) {
 	}
 }
 
-// isSameError is ==, except that it is false for nil, and does not panic for errors such as slices.
+// isSameError is ==, except that it does not panic for errors such as slices.
 func isSameError(a, b error) bool {
-	if a == nil || reflect.TypeOf(a) != reflect.TypeOf(b) {
+	if reflect.TypeOf(a) != reflect.TypeOf(b) {
 		return false
 	}
 	if reflect.ValueOf(a).Comparable() {

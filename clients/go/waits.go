@@ -102,14 +102,16 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 				f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
 			}
 		})
-		if entry.Outcome != entryFailed || allowsFailures {
-			return err
+		switch {
+		case entry.Outcome != entryFailed:
+		case allowsFailures:
+			f.locked(func() { f.failures.notice(entry.FailedSpawns...) })
+		case e.strict:
+			err = f.waitFailure(ctx, entry.FailedSpawns)
+		default:
+			f.locked(func() { f.failures.reported = append(f.failures.reported, entry.FailedSpawns...) })
 		}
-		if e.strict {
-			return f.waitFailure(ctx, entry.FailedSpawns)
-		}
-		f.locked(func() { f.failures.ignored = append(f.failures.ignored, entry.FailedSpawns...) })
-		return nil
+		return err
 	})
 	return entry, err
 }

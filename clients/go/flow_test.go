@@ -1,0 +1,196 @@
+package raftsched
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	pb "raftsched/raftschedv1"
+)
+
+// A liveFlow runs one parent on a node. Its children return their payload, but the first one with "fail" fails.
+type liveFlow struct {
+	script
+	t      *testing.T
+	caller *Client
+	child  Task[string, string]
+	job    uint64
+}
+
+func startFlow(t *testing.T, strict bool, code func(context.Context, *liveFlow) error) *liveFlow {
+	queue, hasFailed := strings.ToLower(rand.Text()), false
+	f := &liveFlow{t: t, caller: testClient(t), child: NewTask[string, string]("child", Queue(queue))}
+	w, ended := &Worker{Config: f.caller.config, Queues: []string{queue}, Concurrency: 1}, make(chan error)
+	f.child.Handle(w, func(_ context.Context, _ *Execution, payload string) (string, error) {
+		if payload == "fail" && !hasFailed {
+			hasFailed = true
+			return "", Permanent(errDeclined)
+		}
+		if payload == "never" {
+			return "", Snooze(time.Hour)
+		}
+		return payload, nil
+	})
+	register(w, "parent", strict, func(ctx context.Context, e *Execution, _ any) (any, error) {
+		f.Execution = e
+		err := code(ctx, f)
+		return f.effects, err
+	})
+	go func() { ended <- w.Run(t.Context()) }()
+	t.Cleanup(func() { equal(t, <-ended, nil) })
+	f.job = must(f.caller.Create(t.Context(), "parent", nil, Queue(queue), Retry(2, 100*time.Millisecond))).Id
+	return f
+}
+
+func (f *liveFlow) spawn(payloads ...string) *Children[string] {
+	return must(f.child.Spawn(f.ctx, f.Execution, payloads[0], payloads))
+}
+
+func (f *liveFlow) succeedsWith(effects ...string) *pb.Execution {
+	f.t.Helper()
+	equal(f.t, must(WaitResult[[]string](f.t.Context(), f.caller, f.job)), effects)
+	return f.latest()
+}
+
+func (f *liveFlow) latest() *pb.Execution {
+	request := &pb.GetExecutionRequest{Id: must(f.caller.Get(f.t.Context(), f.job)).LastExecutionId}
+	return must(pb.NewExecutionServiceClient(f.caller).GetExecution(f.t.Context(), request)).Execution
+}
+
+func (f *liveFlow) replayAfter(class string) {
+	f.t.Helper()
+	_, err := WaitResult[any](f.t.Context(), f.caller, f.job)
+	equal(f.t, errors.Is(err, ErrJobFailed), true)
+	letter := f.latest()
+	equal(f.t, letter.ErrorClass, class)
+	request := &pb.ReplayDeadLettersRequest{ExecutionIds: []uint64{letter.Id}}
+	must(pb.NewExecutionServiceClient(f.caller).ReplayDeadLetters(f.t.Context(), request))
+}
+
+func firstError(ctx context.Context, children *Children[string]) (err error) {
+	for _, err = range children.Results(ctx) {
+	}
+	return err
+}
+
+func TestALaterRunCallsTheClusterOnlyToReadItsJournal(t *testing.T) {
+	isLast := false
+	startFlow(t, true, func(ctx context.Context, f *liveFlow) error {
+		equal(t, as[codeError](f.do("card", codeError{51})).Code, 51)
+		if isLast {
+			f.client = must(NewClient(f.caller.config))
+			equal(t, f.client.Close(), nil)
+		}
+		equal(t, must(f.Patched(ctx, "new")), true)
+		children := f.spawn("a", "b")
+		if err := f.Wait(ctx); err != nil {
+			return err
+		}
+		equal(t, cmp.Or(firstError(ctx, children), children.Cancel(ctx)), nil)
+		names := []string{"paid", "withdrawn"}
+		_, _, err := WaitAny[int](ctx, f.Execution, names, WaitTimeout(0))
+		equal(t, errors.Is(err, ErrWaitTimeout), true)
+		f.step("remind", func() error { return f.caller.Signal(ctx, f.JobID, "withdrawn", 7) })
+		name, value, err := WaitAny[int](ctx, f.Execution, names)
+		equal(t, []any{name, value, err}, []any{"withdrawn", 7, nil})
+		if isLast {
+			return nil
+		}
+		isLast = true
+		return Snooze(0)
+	}).succeedsWith("card", "remind")
+}
+
+func TestAReplayRepeatsAnUnhandledChild(t *testing.T) {
+	for _, strict := range []bool{true, false} {
+		f := startFlow(t, strict, func(ctx context.Context, f *liveFlow) error {
+			children := f.spawn("fail")
+			if err := f.Wait(ctx); err != nil {
+				return err
+			}
+			equal(t, strict && firstError(ctx, children) != nil, false)
+			return cmp.Or(f.do("next", nil), firstError(ctx, children))
+		})
+		f.replayAfter("raftsched.ChildFailed")
+		f.succeedsWith("next")
+	}
+}
+
+func TestAnIgnoredChildWarnsUnlessFailuresAreAllowed(t *testing.T) {
+	for _, options := range [][]WaitOption{nil, {AllowFailures()}} {
+		f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error { f.spawn("fail"); return f.Wait(ctx, options...) })
+		equal(t, strings.Contains(f.succeedsWith().Journal.GetWarning(), "spawn 1"), options == nil)
+	}
+}
+
+func TestResultsPreferAFailedChildToAnUnfinishedOne(t *testing.T) {
+	startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
+		children := f.spawn("never", "fail")
+		if err := f.Wait(ctx, FailFast()); err != nil {
+			return err
+		}
+		equal(t, as[*ChildError](firstError(ctx, children)).Child.Position, 1)
+		return children.Cancel(ctx)
+	}).succeedsWith()
+}
+
+func TestAStrictWaitNamesTheSameChildAfterACancel(t *testing.T) {
+	runs := 0
+	startFlow(t, true, func(ctx context.Context, f *liveFlow) error {
+		children := f.spawn("never", "fail")
+		err := f.Wait(ctx, FailFast())
+		if err == ErrSuspended {
+			return err
+		}
+		equal(t, as[*ChildError](err).Child.Position, 1)
+		if err := cmp.Or(children.Cancel(ctx), f.Wait(ctx)); err != nil || runs > 0 {
+			return err
+		}
+		runs++
+		return Snooze(0)
+	}).succeedsWith()
+}
+
+func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
+	f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
+		text, _ := RunStep(ctx, f.Execution, "large", func() (string, error) {
+			f.effects = append(f.effects, "large")
+			return strings.Repeat("a", maxResultBytes), nil
+		})
+		equal(t, text, "")
+		return nil
+	})
+	f.replayAfter("raftsched.ResultTooLarge")
+	f.succeedsWith("large")
+}
+
+func TestAHandlerThatComparesErrorsDirectlyGetsTheOriginalAtItsRetry(t *testing.T) {
+	hasSnoozed := false
+	startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
+		if err := f.do("card", errDeclined); err != errDeclined {
+			return err
+		}
+		if _, err := WaitSignal[any](ctx, f.Execution, "paid", WaitTimeout(0)); hasSnoozed && errors.Is(err, ErrWaitTimeout) {
+			return nil
+		}
+		hasSnoozed = true
+		return Snooze(0)
+	}).succeedsWith("card", "card")
+}
+
+func TestNewCallsEndARunThatHasNoJournal(t *testing.T) {
+	ctx := t.Context()
+	for _, call := range []func(*Execution){
+		func(e *Execution) { e.Patched(ctx, "new") },
+		func(e *Execution) { WaitAny[any](ctx, e, []string{"a", "b"}) },
+		func(e *Execution) { e.strict = true; e.Wait(ctx) },
+	} {
+		e := &Execution{}
+		call(e)
+		equal(t, errors.Is(e.endedBy(), Reason("NODE_TOO_OLD")), true)
+	}
+}
