@@ -87,6 +87,10 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	var failed error
 	s.locked(func() {
 		s.finish(l, result, err)
+		if l.awaited {
+			s.release(l.Token, l.ID)
+			s.wakeBy(uptime())
+		}
 		s.wakeForReports()
 		if l.failed == nil || s.OnError == nil {
 			free()

@@ -92,6 +92,11 @@ func (s *session) addHeartbeat(st *stream, now time.Duration) {
 	for token := range s.batches {
 		message.HeldTokens = append(message.HeldTokens, token)
 	}
+	for l := range s.lingering {
+		if l.awaited && !slices.Contains(message.HeldTokens, l.Token) {
+			message.HeldTokens = append(message.HeldTokens, l.Token)
+		}
+	}
 	st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Heartbeat{Heartbeat: message}})
 	s.wakeBy(now + s.heartbeatInterval/2)
 }

@@ -142,6 +142,27 @@ async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(s
         assert cluster.failures()[slow.id].error_class == "raftsched.RunTimeout"
 
 
+@rule("W48")
+async def test_a_replaced_execution_is_held_until_its_handler_has_stopped(start_cluster: StartCluster) -> None:
+    def released() -> set[int]:
+        leases = [lease for release in cluster.all_messages("release") for lease in release.leases]
+        return {execution for lease in leases for execution in lease.execution_ids}
+
+    async with start_cluster() as cluster:
+        [stuck] = cluster.offer("hang")
+        await cluster.until(lambda: cluster.begins(stuck))
+        [polite] = await cluster.hold()
+        cluster.lease_only_at(None)
+        # Each node that the worker is connected to sends the order.
+        for entry in (stuck, stuck, polite):
+            cluster.cancel(entry, "REPLACED", awaits_stop=True)
+            entry.state = "GONE"
+        await cluster.stopped(polite, "REPLACED")
+        await cluster.until(released)
+        await cluster.heartbeats(2)
+        assert (released(), cluster.held_tokens, cluster.failures()) == ({polite.id}, [stuck.token], {})
+
+
 @rule("W17")
 async def test_an_outcome_is_repeated_until_a_node_confirms_it(start_cluster: StartCluster) -> None:
     async with start_cluster(2) as cluster:

@@ -84,9 +84,15 @@ class WorkerCluster(ScriptedCluster):
         stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True, known_kinds=len(stream.kinds)))
         await self.until(lambda: len(stream.node.messages("receipt")) > before)
 
-    def cancel(self, entry: Entry, reason: str = "REQUESTED", question: int = 0, token: int = 0) -> None:
+    def cancel(
+        self, entry: Entry, reason: str = "REQUESTED", question: int = 0, token: int = 0, *, awaits_stop: bool = False
+    ) -> None:
         order = worker_pb2.CancelExecution(
-            execution_id=entry.id, token=token or entry.token, question=question, reason=f"CANCEL_REASON_{reason}"
+            execution_id=entry.id,
+            token=token or entry.token,
+            question=question,
+            reason=f"CANCEL_REASON_{reason}",
+            awaits_stop=awaits_stop,
         )
         self.connections[0].send(cancel_execution=order)
 

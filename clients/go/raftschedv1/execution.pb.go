@@ -413,9 +413,12 @@ type Execution struct {
 	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset. Since 0.4.0.
 	Waiting *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Unset if the execution has no journal. Since 0.5.0.
-	Journal       *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Journal *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`
+	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or
+	// its parent has handled the failure. Since 0.5.0.
+	SupersededReason string `protobuf:"bytes,33,opt,name=superseded_reason,json=supersededReason,proto3" json:"superseded_reason,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -691,6 +694,13 @@ func (x *Execution) GetJournal() *JournalSummary {
 		return x.Journal
 	}
 	return nil
+}
+
+func (x *Execution) GetSupersededReason() string {
+	if x != nil {
+		return x.SupersededReason
+	}
+	return ""
 }
 
 // Describes the journal that ChildService.GetJournal lists.
@@ -3407,7 +3417,7 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\x81\v\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xae\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -3453,7 +3463,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x06parent\x18\x1d \x01(\v2\x14.raftsched.v1.ParentR\x06parent\x125\n" +
 	"\bchildren\x18\x1e \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12/\n" +
 	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\x126\n" +
-	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"D\n" +
+	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
+	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\"D\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\"b\n" +

@@ -335,6 +335,7 @@ type WorkerMessage_CancelAnswer struct {
 
 type WorkerMessage_Release struct {
 	// Releases leases whose handlers have not begun, when the worker drains or has more leases than it can run.
+	// It also responds to CancelExecution.awaits_stop.
 	Release *Release `protobuf:"bytes,8,opt,name=release,proto3,oneof"`
 }
 
@@ -677,7 +678,8 @@ type Hello struct {
 	// True if the worker honours LeaseBatch.wants_receipt. The node then adapts the size of batches to the connection's
 	// bandwidth.
 	SendsReceipts bool `protobuf:"varint,6,opt,name=sends_receipts,json=sendsReceipts,proto3" json:"sends_receipts,omitempty"`
-	// True if the worker understands NodeExchange, LeaseBatch.known_kinds and LeaseBatch.tenants. Since 0.5.0.
+	// True if the worker understands NodeExchange, LeaseBatch.known_kinds, LeaseBatch.tenants and
+	// CancelExecution.awaits_stop. Since 0.5.0.
 	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2264,8 +2266,11 @@ type CancelExecution struct {
 	// If not 0, the node asks whether the handler has begun: send a CancelAnswer with this number on this stream. Drop
 	// the execution if its handler has not begun, and let it continue if it has. If 0, the message orders the worker to
 	// stop the handler. Both kinds of message may arrive more than once.
-	Question      uint64       `protobuf:"varint,3,opt,name=question,proto3" json:"question,omitempty"`
-	Reason        CancelReason `protobuf:"varint,4,opt,name=reason,proto3,enum=raftsched.v1.CancelReason" json:"reason,omitempty"`
+	Question uint64       `protobuf:"varint,3,opt,name=question,proto3" json:"question,omitempty"`
+	Reason   CancelReason `protobuf:"varint,4,opt,name=reason,proto3,enum=raftsched.v1.CancelReason" json:"reason,omitempty"`
+	// The execution is cancelled, but keeps a job key or a concurrency key until its handler has stopped. List the token
+	// in heartbeats until then. Afterwards, send a Release if the reason calls for no other report. Since 0.5.0.
+	AwaitsStop    bool `protobuf:"varint,5,opt,name=awaits_stop,json=awaitsStop,proto3" json:"awaits_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2326,6 +2331,13 @@ func (x *CancelExecution) GetReason() CancelReason {
 		return x.Reason
 	}
 	return CancelReason_CANCEL_REASON_UNSPECIFIED
+}
+
+func (x *CancelExecution) GetAwaitsStop() bool {
+	if x != nil {
+		return x.AwaitsStop
+	}
+	return false
 }
 
 type CancelAnswer struct {
@@ -2729,12 +2741,14 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12.\n" +
 	"\x13stale_execution_ids\x18\x02 \x03(\x06R\x11staleExecutionIds\x12\x14\n" +
 	"\x05retry\x18\x03 \x01(\bR\x05retry\x12A\n" +
-	"\fdead_letters\x18\x04 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\vdeadLetters\"\x9a\x01\n" +
+	"\fdead_letters\x18\x04 \x03(\v2\x1e.raftsched.v1.LeasedExecutionsR\vdeadLetters\"\xbb\x01\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x06R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bquestion\x18\x03 \x01(\x04R\bquestion\x122\n" +
-	"\x06reason\x18\x04 \x01(\x0e2\x1a.raftsched.v1.CancelReasonR\x06reason\"@\n" +
+	"\x06reason\x18\x04 \x01(\x0e2\x1a.raftsched.v1.CancelReasonR\x06reason\x12\x1f\n" +
+	"\vawaits_stop\x18\x05 \x01(\bR\n" +
+	"awaitsStop\"@\n" +
 	"\fCancelAnswer\x12\x1a\n" +
 	"\bquestion\x18\x01 \x01(\x04R\bquestion\x12\x14\n" +
 	"\x05begun\x18\x02 \x01(\bR\x05begun\"A\n" +

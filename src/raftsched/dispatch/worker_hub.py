@@ -51,6 +51,11 @@ class ConnectedStream(Protocol):
 
     def has_carried(self, token: int) -> bool: ...
 
+    @property
+    def uses_exchanges(self) -> bool: ...
+
+    def release(self, token: int, execution: int) -> None: ...
+
 
 class WorkerHub:
     """Finds the streams of a session, sends cancel questions over them, and waits for the responses.
@@ -102,7 +107,7 @@ class WorkerHub:
         # Only the newest stream is used, because a firewall may have silently dropped an older one.
         for stream in self._streams.get(ended.session, [])[-1:]:
             for execution in ended.executions:
-                stream.send(cancel_message(execution, ended.token, ended.reason))
+                _order_stop(stream, ended, execution)
 
     def session_ended(self, session: int, reason: str) -> None:
         """Sends SessionLost on every stream of a session that has ended, and closes them."""
@@ -189,6 +194,23 @@ class WorkerHub:
         for response in self._waiting.get(leased, []):
             if not response.done():
                 response.set_result(dropped)
+
+
+def _order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> None:
+    """Orders the worker to stop a handler, and to say when it has stopped if a key waits for that.
+
+    A worker before 0.5.0 says so only after the reason REQUESTED, so it gets that reason for a job key. Its handlers
+    may rely on the reason REPLACED under an overlap policy, so then the node frees the concurrency key at once.
+    """
+    message = cancel_message(execution, ended.token, ended.reason)
+    if execution in ended.awaited:
+        if stream.uses_exchanges:
+            message.cancel_execution.awaits_stop = True
+        elif ended.awaited[execution]:
+            message.cancel_execution.reason = worker_pb2.CANCEL_REASON_REQUESTED
+        elif ended.reason == worker_pb2.CANCEL_REASON_REPLACED:
+            stream.release(ended.token, execution)
+    stream.send(message)
 
 
 def cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:

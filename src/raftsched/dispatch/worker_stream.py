@@ -171,6 +171,15 @@ class WorkerStream:
         # The worker's grant if it is restricted to a namespace or to certain queues, and None otherwise.
         self._grant: Grant | None = None
 
+    @property
+    def uses_exchanges(self) -> bool:
+        return self._known_settings is not None
+
+    def release(self, token: int, execution: int) -> None:
+        """Releases an execution on the worker's behalf."""
+        released = worker_pb2.LeasedExecutions(token=token, execution_ids=[execution])
+        self._release(*release_command(worker_pb2.Release(leases=[released])))
+
     def has_carried(self, token: int) -> bool:
         """Whether the lease with this token was recently sent on this stream."""
         return token in self._tokens
@@ -513,9 +522,7 @@ class WorkerStream:
     def _cancel_answer(self, response: worker_pb2.CancelAnswer) -> None:
         leased = self._hub.on_response(self.session, response.question, response.begun)
         if leased is not None and not response.begun:
-            dropped = worker_pb2.LeasedExecutions(token=leased.token, execution_ids=[leased.execution])
-            command, ops = release_command(worker_pb2.Release(leases=[dropped]))
-            asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)
+            asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self.release, leased.token, leased.execution)
 
     def _refuse(self, error: RaftschedError) -> None:
         """Ends the stream with the error for which the state machine rejected its command."""

@@ -118,9 +118,14 @@ SPLIT_PROFILES = 4  # A profile is stored as three ids, and can be interned ahea
 STEP_SUCCESSORS = 4  # Every replaced workflow step is linked to its successor, for as long as that exists.
 TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
 
+BORROWED_PLACES = 5  # A parent can exceed a concurrency limit under which its own descendant runs.
 CREATE_MANY = 5  # The single creates of a round share one command.
 JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.
+KEY_HOLDERS = 5  # A cancelled handler keeps its keys until it stops, and a job key covers all descendants.
+LASTING_FAILURES = 5  # An upstream that has failed still counts as failed after it is cancelled.
 LEASE_MANY = 5  # One command leases executions to many workers.
+OUTDATED_DEAD_LETTERS = 5  # A bulk replay skips a dead letter if its job key has had a newer job.
+MISSED_DEADLINES_FAIL = 5  # An error step counts an upstream's missed start deadline as a failure.
 OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.

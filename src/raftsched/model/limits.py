@@ -179,6 +179,8 @@ WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100
 JOB_KEY_MAX_LENGTH = 200
+# How long a cancelled handler that does not stop keeps its job key and its concurrency key.
+STOP_WAIT_MAX_MS = 600_000
 MAX_DELAY_MAX_MS = 10 * YEAR_MS
 # A search for a job's unfinished executions scans at most this many of its newest executions.
 HISTORY_SEARCH_MAX = 1_000

@@ -138,6 +138,8 @@ class Tables:
     job_keys: lmdb._Database
     buckets: lmdb._Database
     task_versions: lmdb._Database
+    key_holders: lmdb._Database
+    replayable_keys: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -97,7 +97,7 @@ RESULT_ENCODING_JSON: ResultEncoding
 RESULT_ENCODING_JSON_BYTES: ResultEncoding
 
 class Execution(_message.Message):
-    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting", "journal")
+    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting", "journal", "superseded_reason")
     ID_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -133,6 +133,7 @@ class Execution(_message.Message):
     CHILDREN_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
     JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    SUPERSEDED_REASON_FIELD_NUMBER: _ClassVar[int]
     id: int
     job_id: int
     scheduled_for: _timestamp_pb2.Timestamp
@@ -168,7 +169,8 @@ class Execution(_message.Message):
     children: _job_pb2.ChildCounts
     waiting: Waiting
     journal: JournalSummary
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ...) -> None: ...
+    superseded_reason: str
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ..., superseded_reason: _Optional[str] = ...) -> None: ...
 
 class JournalSummary(_message.Message):
     __slots__ = ("entries", "warning")

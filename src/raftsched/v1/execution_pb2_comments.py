@@ -38,6 +38,7 @@ COMMENTS = {
     'raftsched.v1.Execution.children': 'Unset if the execution has spawned nothing. Since 0.4.0.',
     'raftsched.v1.Execution.waiting': "Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset. Since 0.4.0.",
     'raftsched.v1.Execution.journal': 'Unset if the execution has no journal. Since 0.5.0.',
+    'raftsched.v1.Execution.superseded_reason': 'For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or its parent has handled the failure. Since 0.5.0.',
     'raftsched.v1.JournalSummary': 'Describes the journal that ChildService.GetJournal lists.',
     'raftsched.v1.JournalSummary.warning': 'The latest mistake that would have failed a strict handler, such as a run that has left its journal.',
     'raftsched.v1.Waiting': 'What a suspended execution waits for.',

@@ -384,16 +384,18 @@ class Confirm(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ..., dead_letters: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ...) -> None: ...
 
 class CancelExecution(_message.Message):
-    __slots__ = ("execution_id", "token", "question", "reason")
+    __slots__ = ("execution_id", "token", "question", "reason", "awaits_stop")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_STOP_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     question: int
     reason: CancelReason
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., question: _Optional[int] = ..., reason: _Optional[_Union[CancelReason, str]] = ...) -> None: ...
+    awaits_stop: bool
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., question: _Optional[int] = ..., reason: _Optional[_Union[CancelReason, str]] = ..., awaits_stop: bool = ...) -> None: ...
 
 class CancelAnswer(_message.Message):
     __slots__ = ("question", "begun")

@@ -450,3 +450,19 @@ async def test_empty_blocks_are_bounded_too(setup: Setup, message: object) -> No
     with pytest.raises(ProtocolViolation) as caught:
         await setup.stream.handle(WorkerMessage(**{name: message}))
     assert caught.value.field == f"{name}.leases"
+
+
+@pytest.mark.parametrize(
+    ("is_new", "has_job_key", "reason", "is_released"),
+    [(True, True, "REPLACED", False), (False, True, "REQUESTED", False), (False, False, "REPLACED", True)],
+)
+async def test_a_key_waits_only_for_a_stop_that_the_worker_will_report(
+    is_new: bool, has_job_key: bool, reason: str, is_released: bool
+) -> None:
+    setup, first = Setup(), hello()
+    first.hello.uses_exchanges = is_new
+    await setup.stream.hello(first)
+    setup.hub.lease_ended(LeaseEnded(7, 9, [5], worker_pb2.CANCEL_REASON_REPLACED, {5: has_job_key}))
+    order = setup.sent()[-1].cancel_execution
+    assert (worker_pb2.CancelReason.Name(order.reason), order.awaits_stop) == (f"CANCEL_REASON_{reason}", is_new)
+    assert setup.core.submitted.commands[-1].HasField("release") == is_released

@@ -119,16 +119,20 @@ export class Leases {
   }
 
   /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
-  onCancel({ token, executionId, question, reason }: CancelExecution): boolean {
+  onCancel({ token, executionId, question, reason, awaitsStop }: CancelExecution): boolean {
     const found = this.#byId.get(keyOf(executionId));
     const lease = found?.batch.token === token ? found : undefined;
     const requested = reason === CancelReason.REQUESTED;
     if (!lease || this.#withdraw(lease)) {
       this.#declined.set(`${token}/${executionId}`, nowMs());
-      if (lease && requested && !question) this.#release(lease);
+      if (lease && (requested || awaitsStop) && !question) this.#release(lease);
       return false;
     }
     if (question) return true;
+    if (awaitsStop && !requested && !lease.ended) {
+      lease.isAwaited = true;
+      lease.batch.held++;
+    }
     if (requested) this.post({ kind: "stop", serial: lease.serial, reason: "CANCELLED" });
     else this.#abandon(lease, STOP_REASONS[reason] ?? "LEASE_LOST");
     return true;
@@ -300,6 +304,10 @@ export class Leases {
     const gapMs = index && startedMs - (batch.states.startedMs[index - 1] as number);
     this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
     this.#finish(lease, outcome);
+    if (lease.isAwaited) {
+      batch.held--;
+      this.#release(lease);
+    }
   }
 
   /** Adds an attempt's outcome to the ack buffer, unless the lease has already ended. */

@@ -14,7 +14,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_job, waiting_job_of_key
 from raftsched.store.environment import View
-from raftsched.store.jobs import key_rows
+from raftsched.store.jobs import key_holders
 from raftsched.v1 import job_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_OBSERVE, Grant
 
@@ -37,7 +37,7 @@ def _rehearse(grant: Grant, uses: Iterable[_KeyUse], view: View) -> None:
     for use in uses:
         spares_begun = isinstance(use, job_pb2.Job) and use.if_running <= job_pb2.IF_RUNNING_QUEUE
         key = use.namespace or DEFAULT_NAME, use.handler, use.key
-        for job in [waiting_job_of_key(view, *key)] if spares_begun else key_rows.unfinished_jobs(view, *key):
+        for job in [waiting_job_of_key(view, *key)] if spares_begun else key_holders.cancellable_jobs(view, *key):
             if job and (record := get_job(view, job)):
                 check_queue(grant, record.profile.queue)
         if isinstance(use, job_pb2.Job) and use.if_waiting != job_pb2.IF_WAITING_KEEP:

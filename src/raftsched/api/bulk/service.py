@@ -54,7 +54,8 @@ _LEASED = "an execution of the job was leased to a worker"
 # reason code, not these texts, so changing them does not change the replicated state.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: (
-        "its job or an ancestor is cancelled, a job with its job key waited, or it was discarded meanwhile"
+        "its job or an ancestor is cancelled, its job key has a newer job, its parent has handled the failure, "
+        "or it was discarded meanwhile"
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",

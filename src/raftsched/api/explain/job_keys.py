@@ -2,10 +2,12 @@
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.obstacles import lasting_obstacles, obstacles
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.queries.jobs import JobRecord, last_execution_row
 from raftsched.state.queries.wait_reasons import describe_job_ahead
-from raftsched.store import rows
-from raftsched.store.jobs import key_rows
+from raftsched.store import keys, rows
+from raftsched.store.executions import families
+from raftsched.store.jobs import job_table, key_holders, key_rows
 from raftsched.v1.explain_pb2 import Explanation
 
 # The audit trail does not index a send by the job that it cancels.
@@ -14,10 +16,25 @@ CANCELLED_REMEDY = "if the audit trail shows no cancel, a newer send with its ke
 
 def explain_job_ahead(ctx: ExplainContext, job: int, subject: str) -> list[Explanation]:
     """Returns [] unless another job of the key must end first."""
-    if not (ahead := key_rows.job_ahead(ctx.view, job)):
+    if not (ahead := key_holders.job_ahead(ctx.view, job)):
         return []
-    summary, remedy = f"{subject} {describe_job_ahead(ahead)}", "see what that job is doing"
-    return [make_explanation("WAITS_FOR_KEY", summary, remedy, f"why {ahead}", blocking_job_ids=[ahead])]
+    summary, remedy, command = describe_job_ahead(ahead), "see what that job is doing", f"why {ahead}"
+    root = key_rows.of_job(ctx.view, keys.pack_id(job)).digest + keys.pack_id(ahead)
+    job_row = job_table.get(ctx.view, keys.pack_id(ahead))
+    newest = job_row and last_execution_row(ctx.view, job_row)
+    if ahead != job and newest and newest[rows.EXECUTION_STATUS] not in TERMINAL:
+        if newest[rows.EXECUTION_STATUS] == ExecutionState.FAILED:
+            remedy = 'that job waits for a retry; to skip its retries, cancel it, or send with if_running="replace"'
+    elif family := next(key_holders.holders_below(ctx.view, root, key_holders.FAMILY), 0):
+        summary = f"waits for the unfinished descendants of job {ahead}, which has the same key"
+        remedy = 'see what they are doing, or cancel them by a send with if_running="replace"'
+        command = f"execution tree {families.get(ctx.view, family).execution}"
+    elif stopping := key_holders.handler_of(
+        ctx.view, next(key_holders.holders_below(ctx.view, root, key_holders.HANDLER), 0)
+    ):
+        summary = f"waits for the cancelled handler of execution {stopping.execution}, which holds its key, to stop"
+        remedy, command = f"wait, at most until {ctx.ahead(stopping.until_ms)}, or stop that worker", ""
+    return [make_explanation("WAITS_FOR_KEY", f"{subject} {summary}", remedy, command, blocking_job_ids=[ahead])]
 
 
 def explain_deferred(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:

@@ -25,6 +25,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.ready_rows import mixed_ranges
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import key_holders
 from raftsched.store.queues import lane_keys
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -191,6 +192,9 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
     if _is_key_taken(ctx, profile):
         slot = key_slot(profile.concurrency_key)
         blockers, blocking = _describe_blockers(ctx, slot)
+        handlers = islice(key_holders.handlers(ctx.view), _MAX_BLOCKS)
+        if stopping := next((one for one in handlers if one.concurrency_key == profile.concurrency_key), None):
+            blockers += f"; the cancelled handler of execution {stopping.execution} has yet to stop"
         yield make_explanation(
             "CONCURRENCY_KEY_TAKEN",
             f"{subject} because the concurrency key {settings.concurrency_key} is taken:"

@@ -1,7 +1,8 @@
 """Determines whether a dead letter can be replayed, so that `raftsched why` suggests only commands that will work.
 
 A dead letter cannot be replayed once it has been discarded or replayed, once its job is cancelled or deleted, or once
-its tree of parents and children is cancelled. Nor can it be replayed while a job with its job key waits.
+its tree of parents and children is cancelled. Nor can it be replayed while a newer job with its job key waits. A dead
+letter that later work has superseded should not be.
 """
 
 from raftsched.api.explain.context import ExplainContext
@@ -14,7 +15,7 @@ from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.progress import take
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
-from raftsched.store.executions import trees
+from raftsched.store.executions import superseded, trees
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import key_rows
@@ -39,12 +40,11 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord, error_class
     if _is_in_cancelled_tree(ctx, row.job, record.id):
         remedy = "its tree of jobs was cancelled, so it cannot be replayed; discard it"
         return remedy, f"dead-letter discard {record.id}"
-    if waiting := _waiting_with_same_key(ctx, row.job, row.profile):
+    if (waiting := _waiting_with_same_key(ctx, row.job, row.profile)) > row.job:
         remedy = f"job {waiting} has the same key and waits to run, so it cannot be replayed now; discard it"
         return remedy, f"dead-letter discard {record.id}"
-    if _is_handled(ctx, row.job):
-        remedy = "its parent has handled this failure and gone on, so a replay could do the work twice; discard it"
-        return remedy, f"dead-letter discard {record.id}"
+    if record.superseded_reason:
+        return f"{record.superseded_reason}; discard it", f"dead-letter discard {record.id}"
     if advice := flow_advice(ctx, record, error_class):
         return advice
     remedy, command = _replay_advice(ctx, record)
@@ -75,10 +75,6 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     return not (_is_cancelled_or_gone(ctx, record.row.job) or _is_in_cancelled_tree(ctx, record.row.job, record.id))
 
 
-def _is_handled(ctx: ExplainContext, job: int) -> bool:
-    return trees.parent_refuses_replay(ctx.view, ExecutionReader(ctx.view), job, in_bulk=True)
-
-
 def _is_in_cancelled_tree(ctx: ExplainContext, job: int, execution: int) -> bool:
     return trees.refuses_replay(ctx.view, ExecutionReader(ctx.view), job, execution)
 
@@ -107,5 +103,6 @@ def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> se
     return (
         keyed
         | in_cancelled_trees
-        | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job) or _is_handled(ctx, job)}
+        | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
+        | {jobs[one] for one, row in found if superseded.reason(ctx.view, ExecutionReader(ctx.view), row)}
     )

@@ -48,7 +48,7 @@ def replay(
     handled. With --afresh, or after a change of the payload, it starts over, and its unfinished children are cancelled.
 
     Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
-    with 1.
+    with 1. It does the same if a dead letter's job key has had a newer job, or its parent has handled the failure.
 
     With a filter, the command counts the matches, asks for confirmation, and starts a bulk action; see `raftsched
     bulk`. With --all and no other option, it instead replays directly and lists each new execution. For very many dead
@@ -98,8 +98,8 @@ def _replay_each(
     """
     jobs = {one.id: one.job_id for one in dead_letters}
     pairs: list[tuple[int, int]] = []
-    refused: dict[int, str] = {}
-    waiting = list(jobs)
+    refused = {one.id: one.superseded_reason for one in dead_letters if one.superseded_reason}
+    waiting = [number for number in jobs if number not in refused]
     while waiting:
         batch = waiting[:BATCH_REPLAYS]
         try:

@@ -278,6 +278,7 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         cause=enum_value(values.ExecutionCause, execution_pb2.ExecutionCause.Name, execution.cause, "EXECUTION_CAUSE_"),
         cancel_requested=execution.cancel_requested,
         wait_reason=execution.wait_reason,
+        superseded_reason=execution.superseded_reason,
         job_name=execution.job_name,
         workflow_id=execution.workflow_id or None,
         workflow_name=execution.workflow_name,

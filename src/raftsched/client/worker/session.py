@@ -9,6 +9,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
@@ -267,6 +268,8 @@ class Session:
         if found is None:
             self._remember_early_cancel(cancel.token, cancel.execution_id)
             begun = False
+            if cancel.awaits_stop:
+                self.release(cancel.token, [cancel.execution_id])
         else:
             block, index = found
             begun = index not in block.dropped
@@ -275,14 +278,17 @@ class Session:
                 if cancel.reason == worker_pb2.CANCEL_REASON_RUN_TIMEOUT:
                     self._pool.report_unstarted_timeout(block, index)
                 self._forget(block, index)
-                if not cancel.question and cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
-                    # Release the lease in case the cancellation was not applied. If it was, the release has no effect.
+                if not cancel.question and (cancel.awaits_stop or cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED):
+                    # Release the lease in case the cancellation was not applied. If it was, the release frees its keys.
                     self.release(cancel.token, [cancel.execution_id])
             elif begun and not cancel.question:
                 reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
                 # After a requested cancellation the handler keeps its lease, and its outcome is still reported.
                 if self._pool.stop(block, index, reason) and reason is not StopReason.CANCELLED:
-                    self._forget(block, index)
+                    if cancel.awaits_stop:
+                        block.on_stopped[index] = partial(self._release_stopped, block, index)
+                    else:
+                        self._forget(block, index)
         if cancel.question:
             message = worker_pb2.WorkerMessage()
             message.cancel_answer.question = cancel.question
@@ -316,6 +322,10 @@ class Session:
         """Sends the results and releases that were waiting for a stream."""
         self.ack_buffer.route_gained()
         self._resend_releases(None)
+
+    def _release_stopped(self, block: HeldLeaseBlock, index: int) -> None:
+        self._leases.resolve(block, 1)
+        self.release(block.token, [block.ids[index]])
 
     def _forget(self, block: HeldLeaseBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""

@@ -19,6 +19,7 @@ from raftsched.state.rules.executions import lease_blocks, reports, run_times
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED, is_in
+from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import arrays, id_columns, keys, rows
@@ -54,6 +55,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         results = _stored_results(blocks, reported)
         lease_blocks.end(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
+    holders.on_stale_reports(context, blocks, stale)
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 
@@ -92,6 +94,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
     )
     if leased:
         release(context, leased)
+    holders.on_stale_reports(context, command.blocks, stale)
     return Acknowledged(stale)
 
 

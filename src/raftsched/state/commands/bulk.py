@@ -20,11 +20,7 @@ from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, s
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
-from raftsched.state.commands.dead_letters import (
-    apply_discard_dead_letters,
-    apply_replay_dead_letters,
-    check_not_handled,
-)
+from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
@@ -38,6 +34,7 @@ from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.pausing import pause_job
 from raftsched.store import keys, rows
+from raftsched.store.executions import superseded
 from raftsched.store.jobs import bulk_rows, job_table
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.v1 import bulk_pb2, execution_pb2
@@ -237,8 +234,9 @@ def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) 
     replay = command_pb2.ReplayDeadLetters(
         executions=keys.pack_id(execution), keep_progress=action.keep_progress, afresh=action.afresh
     )
-    if execution_row := context.executions.get(replay.executions):
-        check_not_handled(context, execution_row, in_bulk=True)
+    execution_row = context.executions.get(replay.executions)
+    if execution_row and (reason := superseded.reason(context.writer, context.executions, execution_row)):
+        raise errors.IllegalTransition(reason)
     apply_replay_dead_letters(context, replay)
 
 

@@ -16,12 +16,12 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, replaying
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
-from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.job_keys import holders, places
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import families, trees
+from raftsched.store.executions import families, superseded, trees
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
@@ -51,6 +51,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         replaying.on_replayed(
             context, keys.unpack_id(execution_key), found[execution_key], replays[execution_key], afresh=command.afresh
         )
+        holders.on_replayed(context, old.job)
         if command.keep_progress and context.level >= levels.REPLAYS_KEEP_PROGRESS:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
@@ -121,18 +122,9 @@ def _check(
         raise IllegalTransition(
             "this dead letter belongs to a tree of jobs that was cancelled", field=field, execution=execution
         )
-    check_not_handled(context, execution_row, in_bulk=False, field=field)
-
-
-def check_not_handled(context: ApplyContext, execution_row: bytes, *, in_bulk: bool, field: str = "") -> None:
-    """Raises IllegalTransition if the replay of this dead letter would undo its parent's decision."""
     job = rows.number_at(execution_row, rows.EXECUTION_JOB)
-    if trees.parent_refuses_replay(context.writer, context.executions, job, in_bulk=in_bulk):
-        raise IllegalTransition(
-            "its parent has handled this failure and gone on, so a replay could do the work twice; discard it",
-            field=field,
-            job=str(job),
-        )
+    if trees.parent_refuses_replay(context.writer, context.executions, job, in_bulk=False):
+        raise IllegalTransition(f"{superseded.HANDLED}; discard it", field=field, job=str(job), execution=execution)
 
 
 def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:

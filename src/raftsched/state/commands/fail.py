@@ -27,6 +27,7 @@ from raftsched.state.rules.executions import (
     run_times,
 )
 from raftsched.state.rules.executions.transitions import FAIL, RELEASE, is_in
+from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints, Mask
@@ -74,6 +75,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
         leased, positions = leased.where(is_kept), positions[is_kept]
     if leased:
         _end_attempts(context, leased, report, positions)
+    holders.on_stale_reports(context, report.blocks, stale)
     event_counters.stale(context, stale)
     return Acknowledged(stale)
 

@@ -15,6 +15,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, spawning, waiting
+from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
@@ -62,6 +63,11 @@ def _by_id(handle: Callable[[ApplyContext, int, bytes], None]) -> _HandleItem:
         return True
 
     return handle_item
+
+
+def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
+    waiting.recheck(context, family, value)
+    holders.recheck(context, family)
 
 
 def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
@@ -140,6 +146,7 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budg
     # CANCEL walk lasts until they are.
     if family.replaying or family_walks.exists(writer, Action.CANCEL, family.id):
         return position
+    holders.end_family(context, family.id)
     writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))
     ranges = list(islice(families.ranges(writer, family.id), AT_ONCE))
     for children in ranges:
@@ -165,7 +172,7 @@ _ADVANCE: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | 
 }
 _QUEUES: dict[bytes, _HandleItem] = {
     families.TO_WALK: _walk,
-    families.TO_RECHECK: _by_id(waiting.recheck),
+    families.TO_RECHECK: _by_id(_recheck),
     families.TO_CREATE: _by_id(spawning.create_page),
     families.TO_DISCARD: _by_id(spawning.discard_page),
     families.TO_FORGET: _by_id(_forget_journal),

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import chain
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -9,13 +10,14 @@ from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCancelled, JobsCreated
+from raftsched.state.rules.children.cancelling import cancel_family
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.creation.new_jobs import InternedSchedule, intern_profiles, write_jobs
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_waiting, revoke_all
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.job_keys import places, replacing
-from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, occupants_of
+from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, families_to_cancel, occupants_of
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.requests import idempotency_keys
@@ -72,6 +74,8 @@ def _write_uncontested(
 
 def end_jobs(context: ApplyContext, decision: Decision) -> None:
     """Ends the jobs that have lost their places. Call it last, so that the command's new downstreams are notified."""
+    for family in chain.from_iterable(decision.replaced_families.values()):
+        cancel_family(context, family)
     if late := [keys.pack_id(one.job) for one in decision.ended if one.is_past_deadline]:
         _skip(context, late)
     if replaced := [keys.pack_id(one.job) for one in decision.ended if not one.is_past_deadline]:
@@ -109,6 +113,8 @@ def cancel_now(context: ApplyContext, packed_jobs: Sequence[bytes], reason: int)
 def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJobsByKey) -> JobsCancelled:
     """Cancels a key's jobs with their descendants, without waiting for a worker.
 
+    Of a job that has ended, it cancels the unfinished descendants. The result lists that job too.
+
     A repeated request id returns the first result. Raises InvalidField or PermissionDenied.
     """
     if len(command.request_id) > REQUEST_ID_MAX_LENGTH:
@@ -120,8 +126,11 @@ def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJ
     occupants = occupants_of(context, [digest]).get(digest, [])
     for one in occupants:
         one.require_queues(frozenset(command.queues))
-    job_ids = [one.job for one in occupants]
-    cancel_now(context, [*map(keys.pack_id, job_ids)], worker_pb2.CANCEL_REASON_REQUESTED)
+    holding = families_to_cancel(context, digest, occupants, frozenset(command.queues))
+    for family in holding:
+        cancel_family(context, family)
+    cancel_now(context, [keys.pack_id(one.job) for one in occupants], worker_pb2.CANCEL_REASON_REQUESTED)
+    job_ids = [family.job for family in holding] + [one.job for one in occupants]
     if command.request_id:
         # In this table, only the rows of the index by time have an empty value.
         idempotency_keys.put(context, remembered, id_columns.pack_ids(job_ids or [0]))

@@ -18,6 +18,7 @@ from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
 from raftsched.state.rules.executions.transitions import RELEASE, is_in
+from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.meta import meta_keys
@@ -147,7 +148,9 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
         # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
-            _revoke_unlisted(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
+            leased_before_ms = context.now_ms - command.grant_timeout_ms
+            _revoke_unlisted(context, renewal, leased_before_ms, budget, crashed_with)
+            holders.on_heartbeat(context, renewal.session, renewal.held_tokens, leased_before_ms, budget)
     return Renewed(lost)
 
 
@@ -161,11 +164,12 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     crashed_with = _leases_at_crash(context, session) if crashed else 0
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
-            # The session stays open and the worker may still renew it, so the worker must learn which leases it lost.
-            context.effects.leases_ended += lost
-            _expire_now(context, session)
+            _end_later(context, session, lost)
             return
         lost += _lose_block(context, key, crashed_with)
+    if not holders.end_session(context, session, budget):
+        _end_later(context, session, lost)
+        return
     context.worker_groups.end(session)
     declare_tasks.withdraw(context, session)
     row = context.sessions.pop(session)
@@ -197,7 +201,9 @@ def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
     return started is None or not row.renewed_ms < keys.unpack_id(started) <= context.now_ms
 
 
-def _expire_now(context: ApplyContext, session: int) -> None:
+def _end_later(context: ApplyContext, session: int, lost: list[LeaseEnded]) -> None:
+    # The session stays open and the worker may still renew it, so the worker must learn which leases it lost.
+    context.effects.leases_ended += lost
     row = context.sessions[session]
     if row.expiry_ms > context.now_ms:
         _write(context, session, row, replace(row, expiry_ms=context.now_ms))

@@ -58,7 +58,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, wait_entries
 from raftsched.state.rules.dependencies import work_queue
-from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
@@ -148,6 +148,8 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     counting.on_executions_ended,
     pause_on_failures,
     work_queue.on_executions_ended,
+    holders.on_executions_ended,
+    outdating.on_executions_ended,
     places.on_executions_ended,
     overlap.on_executions_ended,
     event_counters.on_executions_ended,

@@ -12,7 +12,7 @@ from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import attempt_rows, families, shared_attempts
+from raftsched.store.executions import attempt_rows, families, shared_attempts, superseded
 from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
@@ -45,6 +45,7 @@ class ExecutionRecord:
     children: families.Counts | None = None
     waiting: families.Wait | None = None
     journal: execution_pb2.JournalSummary | None = None
+    superseded_reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +152,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         parent=parent_of(view, row.job),
         children=counts_of(view, execution),
         journal=summary_of(view, execution),
+        superseded_reason=superseded.reason(view, ExecutionReader(view), execution_row),
         waiting=waiting_of(view, execution, row),
     )
 

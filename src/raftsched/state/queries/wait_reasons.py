@@ -12,7 +12,7 @@ from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.executions.families import Counts, Wait
-from raftsched.store.jobs import key_rows
+from raftsched.store.jobs import key_holders
 
 # A function that returns the distinct sets of handlers that workers offer for a queue.
 WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
@@ -23,8 +23,8 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
     if record.waiting:
         return describe_wait(view, record.id, record.waiting)
     row = record.row
-    if record.profile.has_key and row.status == ExecutionState.SNOOZED:
-        return describe_job_ahead(key_rows.job_ahead(view, row.job))
+    if record.profile.has_key and row.status == ExecutionState.SNOOZED and not row.token:
+        return describe_job_ahead(key_holders.job_ahead(view, row.job))
     if row.status != ExecutionState.PENDING:
         return ""
     reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
@@ -39,7 +39,9 @@ def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord
     newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
     reason = execution_wait_reason(view, worker_groups_of, newest) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
-        return describe_job_ahead(key_rows.job_ahead(view, job.id)) or _lack_of_workers(worker_groups_of, job.profile)
+        return describe_job_ahead(key_holders.job_ahead(view, job.id)) or _lack_of_workers(
+            worker_groups_of, job.profile
+        )
     return reason
 
 

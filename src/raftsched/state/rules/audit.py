@@ -21,7 +21,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.replacement import retirement
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.environment import Table
-from raftsched.store.jobs import declared_keys, job_table, key_rows, predecessors
+from raftsched.store.jobs import declared_keys, job_table, key_holders, predecessors
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.store.records import audit_rows
@@ -154,7 +154,7 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
             first, count = operation.declaration.id, operation.declaration.count
             return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
         case command_pb2.CancelJobsByKey():
-            return key_rows.unfinished_jobs(context.writer, operation.namespace, operation.handler, operation.key)
+            return key_holders.cancellable_jobs(context.writer, operation.namespace, operation.handler, operation.key)
         case command_pb2.CancelBackfill():
             value = context.writer.get(context.tables.backfills, backfill_key(operation.backfill))
             return [BackfillRow.unpack(value).job] if value is not None else []

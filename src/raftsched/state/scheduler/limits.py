@@ -10,6 +10,7 @@ in buckets.py.
 
 from __future__ import annotations
 
+import copy
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
@@ -21,6 +22,8 @@ from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
 from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.jobs import key_holders
 from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
@@ -70,6 +73,12 @@ def slots_of(profile: Profile) -> tuple[int, ...]:
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
 
+def slot_columns(profiles: ProfileColumns) -> list[Ints]:
+    """Like `slots_of` for many profiles, with a column for each scope."""
+    scopes = {"queue": _QUEUE, "tenant": _TENANT, "handler": _HANDLER, "concurrency_key": _KEY}
+    return [profiles[field] | scope for field, scope in scopes.items()]
+
+
 def content_at(row: limit_rows.LimitRow, now_ms: int) -> int:
     """Returns the content of a limit's bucket at `now_ms`. After a clock rewind, `row.at_ms` may be in the future."""
     return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))
@@ -82,7 +91,7 @@ class Limits:
     a Release command refunds to them, and the start and end of each lease change the counts.
 
     Invariant: `_leased` equals the totals over all stored leases, whether or not a slot has a limit. Tenants are the
-    exception until `_counts_tenants` is set.
+    exception until `_counts_tenants` is set. A concurrency key's count also includes `_stopping`.
     """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
@@ -114,6 +123,11 @@ class Limits:
         self._counts_tenants = bool(self.tenants or self.default)
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
+        # By slot of a concurrency key: the number of cancelled handlers that have not stopped yet. Holds no zeros.
+        self._stopping: dict[int, int] = {}
+        for handler in key_holders.handlers(writer):
+            if handler.concurrency_key:
+                self.count_stopping(handler.concurrency_key, 1)
 
     def _blocks(self) -> Iterator[ProfileColumns]:
         """Yields the profiles of the executions of each stored lease."""
@@ -136,7 +150,8 @@ class Limits:
 
     def refers_to(self, slot: int) -> bool:
         """Whether a row needs the slot's name to keep its id."""
-        return slot in self._limits or (self.default is not None and slot == _TENANT | self.default.id)
+        is_default = self.default is not None and slot == _TENANT | self.default.id
+        return is_default or slot in self._limits or slot in self._stopping
 
     def set_default(self, row: limit_rows.LimitRow | None) -> list[int]:
         """Puts or deletes the default limit. Returns the slots that the old concurrency may have throttled.
@@ -184,6 +199,19 @@ class Limits:
     def leased(self, slot: int) -> int:
         """Returns the number of LEASED and RUNNING executions. Tenants are counted only once any tenant has a limit."""
         return self._leased.get(slot, 0)
+
+    def full_slots(self, profile: Profile) -> set[int]:
+        """Returns the slots of the concurrency limits that admit no further execution with this profile."""
+        found = {slot: self.find(slot) or self.default_for(slot) for slot in slots_of(profile)}
+        most = {slot: row.concurrency for slot, row in found.items() if row}
+        most[_KEY | profile.concurrency_key] = profile.message.concurrency_limit
+        return {slot for slot, limit in most.items() if 0 < limit <= self.leased(slot)}
+
+    def without_leases(self) -> Limits:
+        """Returns a view for reading during one command, in which nothing is leased. The token buckets are the same."""
+        view = copy.copy(self)
+        view._leased, view.leased_by_slot = {}, {}
+        return view
 
     def concurrencies(self) -> list[tuple[bytes, int, int]]:
         """Returns (key, leased executions, maximum) for each concurrency limit. Any thread may call it.
@@ -285,6 +313,13 @@ class Limits:
         if self.default and self.default.concurrency:
             eased += filterfalse(self.tenant_buckets.empty.__contains__, self._under_default(slots, self.default))
         return eased
+
+    def count_stopping(self, concurrency_key: int, change: int) -> int:
+        """Counts a cancelled handler against its concurrency key, or with -1 its end. Returns the key's slot."""
+        slot = key_slot(concurrency_key)
+        add_count(self._stopping, slot, change)
+        add_count(self._leased, slot, change)
+        return slot
 
     def refund(self, profiles: ProfileColumns, now_ms: int) -> list[int]:
         """Returns the tokens of unstarted executions to their buckets, up to the burst. Returns the buckets' slots."""

@@ -72,10 +72,3 @@ def unfinished_jobs(reader: Reader, namespace: str, handler: str, text: str) -> 
     """Returns the key's jobs, in running order."""
     jobs = reader.get(reader.tables.job_keys, digest(scope(namespace, handler), text))
     return [*id_columns.unpack_ids(jobs or b"")]
-
-
-def job_ahead(reader: Reader, job: int) -> int:
-    """Returns the job of the same key that must end before this one may begin, or 0."""
-    key_digest = of_job(reader, packed_job := keys.pack_id(job)).digest
-    jobs = (key_digest and reader.get(reader.tables.job_keys, key_digest)) or b""
-    return keys.unpack_id(jobs[: keys.ID_BYTES]) if jobs[keys.ID_BYTES :] == packed_job else 0

@@ -22,6 +22,8 @@ META_STATE = b"state"
 META_UNVERIFIED_SINCE = b"unverified_since"
 # The time (u64) at which the latest leader started. From level 2 on.
 META_LEADER_STARTED = b"leader_started"
+# The last key of `extras` that the migration in state/rules/job_keys/outdating.py has read.
+META_OUTDATING = b"outdating"
 META_SHARD_OWNERS = b"shard_owners"
 # Prefix, then a job's id: the job was cancelled with more executions than one command could scan. Its remaining
 # unfinished executions are not leased.

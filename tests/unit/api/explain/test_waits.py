@@ -87,5 +87,15 @@ async def test_why_follows_a_job_behind_its_key(api: Api, harness: Harness) -> N
     await why(harness, second, "FIRE_BACKLOG MERGED")
     await harness.create(key="k", delay=5)
     await why(harness, second, "NOT_DUE MERGED", "a newer send")
-    harness.lease_after(seconds=5)
-    assert "dead-letter replay" in (await why(harness, first, "FAILED")).command
+    harness.core.succeed(harness.lease_after(seconds=5))
+    outdated = await why(harness, first, "FAILED")
+    assert "dead-letter discard" in outdated.command
+    assert f"job {second} is a newer job" in outdated.remedy.lower()
+
+
+async def test_why_names_a_cancelled_handler_that_holds_a_key(harness: Harness) -> None:
+    await harness.create(key="k", concurrency_key="c")
+    (stopping,) = harness.lease_after().executions
+    newer, other = await harness.ready(key="k", if_running="replace"), await harness.ready(concurrency_key="c")
+    await why(harness, newer, "WAITS_FOR_KEY", f"cancelled handler of execution {stopping}")
+    await why(harness, other, "CONCURRENCY_KEY_TAKEN", f"cancelled handler of execution {stopping}")

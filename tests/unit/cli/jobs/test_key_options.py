@@ -1,13 +1,14 @@
 """Job keys in `job create`, `job get` and `job cancel`, against a real node."""
 
+import json
 import re
 from datetime import timedelta
 
 import pytest
 
-from raftsched.client import SyncClient
+from raftsched.client import JobFailed, RetryPolicy, SyncClient
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
 
@@ -38,6 +39,18 @@ def test_a_cancel_reaches_both_jobs_of_its_key_and_no_other(cli: CommandLine) ->
     assert cli.text(*cancel, "both", "--namespace", "elsewhere") == "there is no job with this key to cancel\n"
     assert sorted(cli.document(*cancel, "both")["job_ids"]) == [begun, waiting]
     assert cli.text(*cancel, "other") == f"job {other} is cancelled\n"
+
+
+def test_a_replay_of_all_dead_letters_skips_an_outdated_one(cli: CommandLine) -> None:
+    with SyncClient([cli.nodes], "outdated") as client:
+        for _ in range(2):
+            retry = RetryPolicy(max_attempts=1)
+            job = client.create("shell.run", queue=SHELL_QUEUE, key="k", payload={"command": "false"}, retry=retry)
+            with pytest.raises(JobFailed):
+                client.wait_result(job, DEADLINE_S)
+        older, newer = sorted(one.execution.id for one in client.dead_letters())
+    document = json.loads(cli.run("dead-letter", "replay", "--all", "--namespace", "outdated", "--json").stdout)
+    assert [[one["execution_id"] for one in document[part]] for part in ("refused", "replayed")] == [[older], [newer]]
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from raftsched.model import levels
+from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
@@ -9,6 +11,7 @@ from raftsched.state.rules.executions import completions, lease_blocks, retries
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import key_holders
 
 _STATUS = rows.EXECUTION_STATUS
 
@@ -17,38 +20,65 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     """Cancels an unfinished execution without waiting for its worker.
 
     If the execution is leased, later reports under its token are stale. The worker is notified with `reason`, a value
-    of raftsched.v1.CancelReason.
+    of raftsched.v1.CancelReason. The handler keeps its keys until it has stopped; see job_keys/holders.py.
     """
     status = execution_row[_STATUS]
-    execution = keys.unpack_id(execution_key)
     ended_ms = None
     if status == ExecutionState.PENDING or status in RETRY:
         leave_waiting(context, execution_key, execution_row)
     else:
-        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
-        session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
-        context.effects.leases_ended.append(LeaseEnded(session, token, [execution], reason))
+        _end_lease(context, execution_row[rows.EXECUTION_LEASE], {execution_key: execution_row}, reason)
         ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
     end_as_revoked(context, execution_key, execution_row, ended_ms)
 
 
 def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]], reason: int) -> None:
     """Like `revoke` for each (key, row), but changes each lease block and notifies the listeners only once."""
-    leases: dict[bytes, list[bytes]] = {}
+    leases: dict[bytes, dict[bytes, bytes]] = {}
     stopped = []
     for execution_key, execution_row in sorted(executions):
         status = execution_row[_STATUS]
         if status == ExecutionState.PENDING or status in RETRY:
             leave_waiting(context, execution_key, execution_row)
         else:
-            leases.setdefault(execution_row[rows.EXECUTION_LEASE], []).append(execution_key)
+            leases.setdefault(execution_row[rows.EXECUTION_LEASE], {})[execution_key] = execution_row
         ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
         stopped.append((execution_key, rows.changed_execution(execution_row, ended_ms=ended_ms)))
     for lease, leased in leases.items():
-        lease_blocks.remove(context, lease, b"".join(leased))
-        session, token = keys.unpack_pair(lease)
-        context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason))
+        _end_lease(context, lease, leased, reason)
     end_all_as_revoked(context, stopped)
+
+
+def _end_lease(context: ApplyContext, lease: bytes, leased: dict[bytes, bytes], reason: int) -> None:
+    """Removes executions, given as rows by key, from their lease block, and has their handlers stopped."""
+    awaited = {}
+    for execution_key, execution_row in leased.items() if context.level >= levels.KEY_HOLDERS else ():
+        handler = _stopping_handler(context, execution_key, execution_row)
+        if handler.concurrency_key:
+            context.limits.count_stopping(handler.concurrency_key, 1)
+        if handler.concurrency_key or handler.root:
+            key_holders.put(context.writer, handler.rows())
+            awaited[handler.execution] = bool(handler.root)
+    lease_blocks.remove(context, lease, b"".join(leased))
+    session, token = keys.unpack_pair(lease)
+    context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason, awaited))
+
+
+def _stopping_handler(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> key_holders.StoppingHandler:
+    row, profile = (
+        rows.ExecutionRow.unpack(execution_row),
+        context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
+    )
+    until_ms = context.now_ms + STOP_WAIT_MAX_MS
+    return key_holders.StoppingHandler(
+        keys.unpack_id(execution_key),
+        row.session,
+        row.token,
+        row.leased_ms,
+        until_ms=min(until_ms, row.leased_ms + profile.run_timeout_ms) if profile.run_timeout_ms else until_ms,
+        concurrency_key=profile.concurrency_key,
+        root=key_holders.root_of(context.writer, row.job),
+    )
 
 
 def leave_waiting(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

@@ -18,6 +18,10 @@ Each send is decided by its own settings, in the command's order (decision.py). 
 A replay cannot take new values, because it inherits the children and the progress that the old ones produced.
 While it waits, the replay of a newer job also cancels it (commands/dead_letters.py).
 
+From level 5 on, a job that has ended stays ahead of the waiting job while its handler is stopping, or a descendant is
+unfinished (holders.py). It has no place and absorbs no send, and if_running=replace cancels those descendants.
+outdating.py records the dead letters that a bulk replay must skip.
+
 Invariants:
 
 * A key's row (store/jobs/key_rows.py) lists exactly its unfinished jobs. If there are two, the first has begun and the

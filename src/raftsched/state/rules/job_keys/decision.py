@@ -8,9 +8,10 @@ from raftsched.model.errors import PermissionDenied
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
 from raftsched.state.rules.creation.columns import JobColumns
-from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.job_keys import holders, places
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.families import Family
 from raftsched.store.jobs import job_table, key_rows
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
@@ -58,8 +59,22 @@ class Occupant:
     execution_row: bytes = b""
 
     def require_queues(self, allowed: frozenset[str]) -> None:
-        if allowed and not allowed.issuperset(self.queues):
-            raise PermissionDenied("The key has a job in a queue that the caller may not use.", field="key")
+        _require_queues(allowed, self.queues)
+
+
+def _require_queues(allowed: frozenset[str], queues: Iterable[str]) -> None:
+    if allowed and not allowed.issuperset(queues):
+        raise PermissionDenied("The key has a job in a queue that the caller may not use.", field="key")
+
+
+def families_to_cancel(
+    context: ApplyContext, digest: bytes, occupants: Sequence[Occupant], allowed: frozenset[str]
+) -> list[Family]:
+    """Returns the families that hold the key although its job has ended. Raises PermissionDenied."""
+    if found := holders.cancellable(context, digest, [one.job for one in occupants]):
+        for _, job_row in job_table.get_many(context.writer, sorted({keys.pack_id(family.job) for family in found})):
+            _require_queues(allowed, [context.catalog.profile(job_row[rows.JOB_PROFILE]).source.queue])
+    return found
 
 
 def occupants_of(context: ApplyContext, digests: Iterable[bytes]) -> dict[bytes, list[Occupant]]:
@@ -130,6 +145,12 @@ class Decision:
         self.absorbing: dict[int, Occupant] = {}
         # The jobs to skip or to cancel. They may also be new or absorbing.
         self.ended: list[Occupant] = []
+        # The families to cancel, by the digest of the key that they hold.
+        self.replaced_families: dict[bytes, list[Family]] = {}
+        for digest, _, policy in sends if context.writer.has_rows(context.tables.key_holders) else ():
+            if digest and policy.if_running == IF_RUNNING_REPLACE and digest not in self.replaced_families:
+                occupants = self.places.get(digest, [])
+                self.replaced_families[digest] = families_to_cancel(context, digest, occupants, policy.queues)
         # All sends, if each has a different key that no job has. Each then makes a job, without an Occupant.
         self.uncontested = sends if not self.places and len(digests) == len(sends) >= UNCONTESTED_FROM else ()
         if self.uncontested:

@@ -1,6 +1,6 @@
 """Keeps the second job of a key from becoming ready, and frees the place of a job that ends."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -11,7 +11,7 @@ from raftsched.state.rules.executions.transitions import DEFER
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import NEVER_MS
-from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs import job_table, key_holders, key_rows
 
 
 def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
@@ -26,7 +26,10 @@ def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
     ):
         writer.delete(tables.extras, paced)
     found = writer.get_many(tables.job_keys, key_rows.digests_of(writer, packed_jobs))
-    if not (behind := {jobs[keys.ID_BYTES :] for _, jobs in found}.intersection(packed_jobs)):
+    behind = {jobs[keys.ID_BYTES :] for _, jobs in found}.intersection(packed_jobs)
+    if writer.has_rows(tables.key_holders):
+        behind.update(jobs[-keys.ID_BYTES :] for digest, jobs in found if any(key_holders.holding_jobs(writer, digest)))
+    if not behind:
         return new
     is_behind = arrays.ints([packed_job in behind for packed_job in new.packed_jobs()]) != 0
     for execution_key, execution_row in new.where(is_behind).items():
@@ -35,11 +38,11 @@ def admit(context: ApplyContext, new: ExecutionBatch) -> ExecutionBatch:
 
 
 def admit_one(context: ApplyContext, packed_job: bytes) -> None:
-    """Like `admit`, for a job whose execution has just been created and made ready."""
-    if key_rows.job_ahead(context.writer, keys.unpack_id(packed_job)):
-        ((execution_key, execution_row),) = executions_of(context, [packed_job])
-        leave_waiting(context, execution_key, execution_row)
-        defer(context, execution_key, execution_row, NEVER_MS)
+    """Like `admit`, for a waiting job whose execution may be ready already."""
+    if key_holders.job_ahead(context.writer, keys.unpack_id(packed_job)):
+        for execution_key, execution_row in executions_of(context, [packed_job]):
+            leave_waiting(context, execution_key, execution_row)
+            defer(context, execution_key, execution_row, NEVER_MS)
 
 
 def defer(context: ApplyContext, execution_key: bytes, execution_row: bytes, until_ms: int) -> None:
@@ -62,7 +65,7 @@ def has_begun(execution_row: bytes) -> bool:
 def ready_ms(context: ApplyContext, execution_row: bytes) -> int:
     """Returns when a waiting job's execution may be ready: now, at its due time, or NEVER_MS if a job is ahead."""
     job = rows.number_at(execution_row, rows.EXECUTION_JOB)
-    if key_rows.job_ahead(context.writer, job):
+    if key_holders.job_ahead(context.writer, job):
         return NEVER_MS
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     due_ms = profile.due_ms(job, rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR))
@@ -112,6 +115,16 @@ def leave(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:
             emptied.append(digest)
     if emptied:
         writer.delete_many(table, emptied)
+    _reschedule(context, firsts)
+
+
+def move_up(context: ApplyContext, digests: Iterable[bytes]) -> None:
+    """Call when holders of these keys have ended."""
+    found = context.writer.get_many(context.tables.job_keys, sorted(digests))
+    _reschedule(context, [jobs[: keys.ID_BYTES] for _, jobs in found])
+
+
+def _reschedule(context: ApplyContext, firsts: Sequence[bytes]) -> None:
     # The next Fire makes these ready, since the caller may be in the middle of a lease.
     for execution_key, execution_row in executions_of(context, firsts):
         if is_deferred(execution_row):

@@ -12,6 +12,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry, traces
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.job_keys import outdating
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
@@ -97,6 +98,7 @@ def remove_closed_jobs(
     expiry.on_jobs_removed(context, packed_jobs)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, map(jobs.__getitem__, packed_jobs))
     _remove_prefixed(context, context.tables.payloads, packed_jobs)
+    outdating.forget(context, packed_jobs)
     with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, packed_jobs)])
     prefixes = [packed_job + kind for packed_job in map(keys.pack_id, with_extras) for kind in _EXTRAS]
     _remove_prefixed(context, context.tables.extras, prefixes)

@@ -8,14 +8,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.executions import attempts_of, get_execution
-from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import (
     BulkActionCreated,
     CreatedEach,
     JobChanged,
     JobsCancelled,
     JobsCreated,
-    Leased,
     Replayed,
 )
 from raftsched.store import keys, rows
@@ -28,7 +26,7 @@ from raftsched.v1.job_pb2 import (
     IF_WAITING_REPLACE,
 )
 from tests.unit.state.support import remains
-from tests.unit.state.support.job_keys import send_command
+from tests.unit.state.support.job_keys import begin, by_key, dead_letter, drain, record, send, send_command, take
 from tests.unit.state.support.machines import (
     CANCELLED,
     PENDING,
@@ -43,54 +41,6 @@ from tests.unit.state.support.machines import (
 )
 from tests.unit.state.support.parents import Parent
 from tests.unit.state.support.updates import update
-
-
-def send(node: Node, payload: bytes = b"old", delay_ms: int = 0, **options: Any) -> int:
-    command = send_command("k", payloads=[payload], due_ms=node.now_ms + delay_ms, **options)
-    command.delayed.extend([0] if delay_ms else [])
-    newest = node.machine.counters.jobs
-    result = node.want(JobsCreated, command)
-    node.check()
-    assert any(result.merged) == (result.job_ids[0] <= newest)
-    return result.job_ids[0]
-
-
-def take(node: Node, limit: int = 100, queue: str = QUEUE) -> Leased:
-    node.fire()
-    node.check()
-    return node.lease(node.open_session(queue, ttl_ms=DAY_MS), limit, queue)
-
-
-def begin(node: Node, **options: Any) -> Leased:
-    send(node, **options)
-    return take(node)
-
-
-def drain(node: Node) -> list[bytes]:
-    """Runs all that is due, one job at a time, and returns the payloads."""
-    payloads = []
-    while (block := take(node)).executions:
-        (payload,) = block.payloads
-        payloads.append(payload)
-        node.ack(block.token, block.executions)
-    return payloads
-
-
-def record(node: Node, job: int) -> JobRecord:
-    found = get_job(node.machine.view(), job)
-    assert found is not None
-    return found
-
-
-def by_key(**fields: Any) -> command_pb2.CancelJobsByKey:
-    return command_pb2.CancelJobsByKey(namespace="default", handler="h", key="k", **fields)
-
-
-def dead_letter(node: Node) -> command_pb2.ReplayDeadLetters:
-    block = begin(node, payload=b"dead")
-    node.fail(block.token, block.executions, permanent=True)
-    return command_pb2.ReplayDeadLetters(executions=keys.pack_id(block.executions[0]))
-
 
 # --- the decision ---
 
@@ -108,9 +58,8 @@ def test_a_send_follows_the_decision_table(node: Node, if_waiting: int, if_runni
     if if_running == IF_RUNNING_REPLACE:
         assert [one.reason for one in node.effects.leases_ended] == [worker_pb2.CANCEL_REASON_REPLACED]
         assert node.state_of(1) == CANCELLED
-    else:
-        assert not drain(node)
-        assert not node.ack(first.token, first.executions)
+    assert not drain(node)
+    assert bool(node.ack(first.token, first.executions)) == (if_running == IF_RUNNING_REPLACE)
     assert record(node, 1).payload == b"old"
     assert drain(node) == (
         [] if is_dropped else [b"waiting" if one_waits and if_waiting == IF_WAITING_KEEP else b"new"]
@@ -220,13 +169,14 @@ def test_a_job_that_was_asked_to_stop_absorbs_no_send(node: Node) -> None:
 
 def test_a_cancel_by_key_reaches_both_jobs_and_its_repeat_spares_newer_ones(node: Node) -> None:
     assert node.do(by_key(request_id="early")) == JobsCancelled([])
-    begin(node)
+    first = begin(node)
     send(node)
     assert node.do(by_key(request_id="r")) == JobsCancelled([1, 2])
     assert {record(node, job).state for job in (1, 2)} == {job_pb2.JOB_STATE_CANCELLED}
     send(node, b"new")
     assert node.do(by_key(request_id="r")) == JobsCancelled([1, 2], existed=True)
     assert node.do(by_key(request_id="early")) == JobsCancelled([], existed=True)
+    node.fail(first.token, first.executions)
     assert drain(node) == [b"new"]
 
 
@@ -287,8 +237,9 @@ def test_of_several_replays_the_newest_runs(node: Node, is_bulk: bool, is_behind
     if running:
         assert not drain(node)
         node.ack(running.token, running.executions)
-    assert drain(node) == [b"3"]
-    assert not node.table("dead_letters") + node.table("job_keys")
+    assert drain(node) == ([] if is_bulk and is_behind else [b"3"])
+    assert len(node.table("dead_letters")) == (2 + is_behind if is_bulk else 0)
+    assert not node.table("job_keys")
 
 
 def test_a_send_cancels_a_waiting_replay_instead_of_inheriting_its_progress(node: Node) -> None:
@@ -442,6 +393,7 @@ def test_a_delay_that_was_sent_while_the_clock_was_ahead_is_moved_back(node: Nod
 
 def test_a_key_belongs_to_a_namespace_and_a_handler(node: Node) -> None:
     assert [send(node), send(node, namespace="b"), send(node, handler="b"), send(node, queue="b")] == [1, 2, 3, 1]
+    assert send(node, tenant="b") == 1
 
 
 def test_a_caller_needs_the_queue_of_each_job_that_it_merges_into_or_cancels(node: Node) -> None:
@@ -517,7 +469,8 @@ def test_a_batch_cancels_the_jobs_of_several_leases(node: Node) -> None:
     ended = [(one.token, *one.executions) for one in node.effects.leases_ended]
     assert ended == [(first.token, 1, 2), (second.token, 3)]
     assert [record(node, job).row.state == rows.JOB_CANCELLED for job in (1, 2, 3, 4)] == [True, True, True, False]
-    assert len(take(node).executions) == 3
+    node.release(first.token, [1, 2])
+    assert len(take(node).executions) == 2
 
 
 def test_max_delay_bounds_a_job_that_became_ready_while_the_clock_was_ahead(node: Node) -> None:

@@ -1,0 +1,137 @@
+"""Keeps keys taken while work continues after its execution has ended. From level 5 on.
+
+There are two kinds of *holders* (store/jobs/key_holders.py). A waiting job is deferred while its key has a holder,
+except that a replay does not wait for the children that it takes over.
+
+A *stopping handler* holds its concurrency key and the job key of its tree. executions/revoke.py adds it when a leased
+execution is cancelled. It ends when the worker reports an outcome or a release, when a heartbeat no longer lists its
+lease, with the session, or at the first heartbeat after `until_ms`. A session without heartbeats ends, so that bound
+needs no timer.
+
+A *family* holds the job key of its tree if its parent has ended, until no child is unfinished. That covers every
+descendant: an unfinished job is the root, or the child of an unfinished parent, or the child of a holder.
+"""
+
+from collections.abc import Container, Iterable, Sequence
+from itertools import islice
+
+from raftsched.model import levels
+from raftsched.model.limits import STOP_WAIT_MAX_MS
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.executions.reports import ReportedLeaseBlock
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.job_keys import places
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import families
+from raftsched.store.executions.families import Family
+from raftsched.store.jobs import key_holders
+from raftsched.store.jobs.key_holders import StoppingHandler
+
+# The most families that one cancel reaches in a tree whose root retention has removed.
+_MAX_ROOTLESS_FAMILIES = 100
+
+
+# --- stopping handlers ---
+
+
+def on_stale_reports(context: ApplyContext, blocks: Iterable[ReportedLeaseBlock], stale: Sequence[int]) -> None:
+    """Frees the keys of the cancelled executions in an Ack, a Fail or a Release."""
+    if not (stale and context.writer.has_rows(context.tables.key_holders)):
+        return
+    reported = {(block.token, one) for block in blocks for one in id_columns.unpack_ids(block.executions)}
+    found = filter(None, (key_holders.handler_of(context.writer, execution) for execution in stale))
+    _end_handlers(context, [one for one in found if (one.token, one.execution) in reported])
+
+
+def on_heartbeat(context: ApplyContext, session: int, tokens: bytes, leased_before_ms: int, budget: Budget) -> None:
+    """`tokens` are those that the worker holds. A lease from `leased_before_ms` on may still be on its way."""
+    if not context.writer.has_rows(context.tables.key_holders):
+        return
+    listed, now_ms = set(id_columns.unpack_ids(tokens)), context.now_ms
+    for one in list(key_holders.handlers(context.writer, session)):
+        if budget.is_spent:
+            return
+        if one.until_ms <= now_ms or (one.token not in listed and one.leased_ms < leased_before_ms):
+            _end_handlers(context, [one])
+        elif one.until_ms > now_ms + STOP_WAIT_MAX_MS:
+            # The clock was rewound.
+            moved = one._replace(leased_ms=min(one.leased_ms, now_ms), until_ms=now_ms + STOP_WAIT_MAX_MS)
+            key_holders.put(context.writer, moved.rows())
+
+
+def end_session(context: ApplyContext, session: int, budget: Budget) -> bool:
+    """Frees the keys of the session's stopping handlers. Returns False if the budget ran out first."""
+    while one := next(key_holders.handlers(context.writer, session), None):
+        if budget.is_spent:
+            return False
+        _end_handlers(context, [one])
+    return True
+
+
+def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> None:
+    for one in stopped:
+        context.writer.delete_many(context.tables.key_holders, [*one.rows()])
+        if one.concurrency_key:
+            context.limits_eased([context.limits.count_stopping(one.concurrency_key, -1)])
+            if context.executions.get(keys.pack_id(one.execution)) is None:
+                # Only this handler may have kept the sweep from removing the key's name.
+                context.catalog.marks.note_reference_dropped()
+    places.move_up(context, {key_holders.digest_of(one.root) for one in stopped if one.root})
+
+
+# --- families ---
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+    """Must run before the jobs leave their places. A parent succeeds only after its last child has ended."""
+    if status != ExecutionState.SUCCEEDED and context.level >= levels.KEY_HOLDERS:
+        for _, family in families.among_executions(context.writer, ended.batch.ids.tolist()):
+            if family.children and (root := key_holders.root_of(context.writer, family.job)):
+                key_holders.put(context.writer, key_holders.family_rows(family.id, root))
+                families.recheck_later(context.writer, family.id)
+
+
+def on_replayed(context: ApplyContext, job: int) -> None:
+    """Lets the replayed child of an ended parent hold its tree's job key. Call after the families are updated.
+
+    The key's waiting job is deferred again if it must be. A job that has begun continues.
+    """
+    if context.level < levels.KEY_HOLDERS or not (root := key_holders.root_of(context.writer, job)):
+        return
+    if siblings := families.range_of(context.writer, job):
+        family = families.get(context.writer, siblings.family)
+        parent = context.executions.get(keys.pack_id(family.execution))
+        if parent and parent[rows.EXECUTION_STATUS] in IS_TERMINAL:
+            key_holders.put(context.writer, key_holders.family_rows(family.id, root))
+    if waiting := places.waiting_job(context, key_holders.digest_of(root)):
+        places.admit_one(context, waiting)
+
+
+def recheck(context: ApplyContext, family: int) -> None:
+    """Frees the job key that the family holds, if its children have all ended."""
+    if key_holders.held_by(context.writer, family):
+        spawns = families.spawns(context.writer, family)
+        context.writer.written_rows += len(spawns)
+        if not any(spawn.unfinished for spawn in spawns):
+            end_family(context, family)
+
+
+def end_family(context: ApplyContext, family: int) -> None:
+    """Frees the job key that the family holds, if any. Also call it before the family's rows are deleted."""
+    if root := key_holders.held_by(context.writer, family):
+        context.writer.delete_many(context.tables.key_holders, [*key_holders.family_rows(family, root)])
+        places.move_up(context, [key_holders.digest_of(root)])
+
+
+def cancellable(context: ApplyContext, digest: bytes, unfinished: Container[int]) -> list[Family]:
+    """Returns the families whose cancel ends the work below the key's ended jobs. `unfinished` has its other jobs."""
+    writer, found = context.writer, []
+    for job in key_holders.holding_jobs(writer, digest):
+        below = key_holders.holders_below(writer, digest + keys.pack_id(job), key_holders.FAMILY)
+        if job not in unfinished and (holding := list(islice(below, _MAX_ROOTLESS_FAMILIES))):
+            own = [one for one in families.of_job(writer, job) if context.executions.get(keys.pack_id(one.execution))]
+            found += own or [families.get(writer, family) for family in holding]
+    return [family for family in found if not family.cancelled]

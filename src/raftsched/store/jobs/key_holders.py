@@ -1,0 +1,138 @@
+"""The table `key_holders`: work that still holds a job key or a concurrency key after its execution has ended.
+
+A *holder* is a cancelled handler that has not stopped yet, or the family of an ended parent with unfinished children.
+From level 5 on; state/rules/job_keys/holders.py has the rules. The first byte of a key is its kind:
+
+    HANDLER, execution u64 -> StoppingHandler
+    FAMILY, family u64 -> Root
+    BY_SESSION, session u64, execution u64 -> empty
+    BY_KEY, Root, the key of the holder's own row -> empty
+"""
+
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftsched.store import keys
+from raftsched.store.environment import Reads
+from raftsched.store.executions import families
+from raftsched.store.jobs import key_rows
+from raftsched.store.writer import Writer
+
+HANDLER, FAMILY, BY_SESSION, BY_KEY = b"H", b"F", b"S", b"K"
+_HANDLER = struct.Struct(">QQQQQI")
+
+# The job with a job key at the top of a tree, as its key's digest and then its id. Empty if the tree has no job key.
+Root = bytes
+
+
+class StoppingHandler(NamedTuple):
+    execution: int
+    session: int
+    token: int
+    leased_ms: int
+    # When the keys are freed even if the handler still runs.
+    until_ms: int
+    # An interned id; 0 for none.
+    concurrency_key: int
+    root: Root
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "StoppingHandler":
+        return cls._make((*_HANDLER.unpack_from(value), value[_HANDLER.size :]))
+
+    def rows(self) -> dict[bytes, bytes]:
+        own = HANDLER + keys.pack_id(self.execution)
+        found = {own: _HANDLER.pack(*self[:-1]) + self.root}
+        found[BY_SESSION + keys.pack_id(self.session) + keys.pack_id(self.execution)] = b""
+        return found | ({BY_KEY + self.root + own: b""} if self.root else {})
+
+
+def family_rows(family: int, root: Root) -> dict[bytes, bytes]:
+    own = FAMILY + keys.pack_id(family)
+    return {own: root, BY_KEY + root + own: b""}
+
+
+def put(writer: Writer, rows: dict[bytes, bytes]) -> None:
+    for key, value in rows.items():
+        writer.put(writer.tables.key_holders, key, value)
+
+
+def handler_of(reads: Reads, execution: int) -> StoppingHandler | None:
+    value = reads.get(reads.tables.key_holders, HANDLER + keys.pack_id(execution))
+    return StoppingHandler.unpack(value) if value else None
+
+
+def handlers(reads: Reads, session: int = 0) -> Iterator[StoppingHandler]:
+    """Returns the stopping handlers of one session, or of all."""
+    executions = _ids_under(reads, BY_SESSION + keys.pack_id(session) if session else HANDLER)
+    return filter(None, (handler_of(reads, execution) for execution in executions))
+
+
+def held_by(reads: Reads, family: int) -> Root:
+    return reads.get(reads.tables.key_holders, FAMILY + keys.pack_id(family)) or b""
+
+
+def holders_below(reads: Reads, root: Root, kind: bytes) -> Iterator[int]:
+    """Returns the ids of a tree's holders of the kind HANDLER or FAMILY."""
+    return _ids_under(reads, BY_KEY + root + kind)
+
+
+def _ids_under(reads: Reads, prefix: bytes) -> Iterator[int]:
+    cursor = reads.cursor(reads.tables.key_holders)
+    for key in cursor.iternext(values=False) if cursor.set_range(prefix) else ():
+        if not key.startswith(prefix):
+            return
+        yield keys.unpack_id(key[-keys.ID_BYTES :])
+
+
+def root_of(reads: Reads, job: int) -> Root:
+    """Returns the root of the job's tree, which may be the job itself."""
+    while siblings := families.range_of(reads, job):
+        # A holder remembers its root, whose rows retention may have removed.
+        if root := held_by(reads, siblings.family):
+            return root
+        job = families.get(reads, siblings.family).job
+    digest = key_rows.of_job(reads, keys.pack_id(job)).digest
+    return digest and digest + keys.pack_id(job)
+
+
+def digest_of(root: Root) -> bytes:
+    return root[: key_rows.DIGEST_BYTES]
+
+
+def holding_jobs(reads: Reads, digest: bytes) -> Iterator[int]:
+    """Yields the jobs of a key whose trees have holders. Only replays lead to more than one."""
+    cursor, prefix, job = reads.cursor(reads.tables.key_holders), BY_KEY + digest, 0
+    while cursor.set_range(prefix + keys.pack_id(job + 1)) and cursor.key().startswith(prefix):
+        job = keys.unpack_id(cursor.key().removeprefix(prefix)[: keys.ID_BYTES])
+        yield job
+
+
+def cancellable_jobs(reads: Reads, namespace: str, handler: str, text: str) -> list[int]:
+    """Returns the key's jobs that are unfinished, or have unfinished descendants."""
+    digest = key_rows.digest(key_rows.scope(namespace, handler), text)
+    parents = [
+        job for job in holding_jobs(reads, digest) if any(holders_below(reads, digest + keys.pack_id(job), FAMILY))
+    ]
+    return [*dict.fromkeys(parents + key_rows.unfinished_jobs(reads, namespace, handler, text))]
+
+
+def job_ahead(reads: Reads, job: int) -> int:
+    """Returns the job of the same key whose work must end before this waiting job may begin, or 0.
+
+    That is the job itself if its replay starts afresh, until the earlier children have stopped.
+    """
+    if not (digest := key_rows.of_job(reads, packed_job := keys.pack_id(job)).digest):
+        return 0
+    jobs = reads.get(reads.tables.job_keys, digest) or b""
+    if jobs[keys.ID_BYTES :] == packed_job:
+        return keys.unpack_id(jobs[: keys.ID_BYTES])
+    return next((one for one in holding_jobs(reads, digest) if one != job or _is_stopping(reads, digest, job)), 0)
+
+
+def _is_stopping(reads: Reads, digest: bytes, job: int) -> bool:
+    """Whether cancelled work below the job has yet to stop."""
+    return any(holders_below(reads, digest + keys.pack_id(job), HANDLER)) or any(
+        family.cancelled and held_by(reads, family.id) for family in families.of_job(reads, job)
+    )
