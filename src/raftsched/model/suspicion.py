@@ -17,7 +17,8 @@ A group's size is a power of two. If the worker had n executions leased at the s
 most 256. The smaller group has about the square root of that size. A group of up to four skips row 3 of the table.
 
 A suspicion is stored in one byte: the high four bits are the row of the table, and the low four bits are the base-2
-logarithm of the group's size.
+logarithm of the group's size. The byte selects a PENDING execution's ready queue, so its top bit also serves as the
+flag BORROWS.
 """
 
 NONE = 0x00
@@ -26,6 +27,10 @@ _GROUP = 0x20
 _SMALLER_GROUP = 0x30
 _ONLY_SUSPECT = 0x40
 ALONE = 0x50
+# Flags a ready parent that may exceed concurrency limits (state/rules/executions/borrowing.py). No suspect and no
+# leased execution has it.
+BORROWS = 0x80
+HIGHEST = BORROWS | _ONCE
 
 _EXPONENT = 0x0F
 _LARGEST_EXPONENT = 8
@@ -34,6 +39,11 @@ _SMALL_EXPONENT = 2
 
 
 def is_suspect(suspicion: int) -> bool:
+    """Whether an execution with this suspicion runs in isolation."""
+    return _ONCE < suspicion < BORROWS
+
+
+def is_queued_apart(suspicion: int) -> bool:
     """Whether an execution with this suspicion is queued and leased separately from ordinary executions."""
     return suspicion > _ONCE
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
 
 from raftsched.model.errors import InvalidField
-from raftsched.model.suspicion import is_suspect
+from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.earlier.components import components_at
 from raftsched.state.earlier.scheduler.migration import MigratingReadyQueue, earlier_lanes, unless_migrated
@@ -190,7 +190,7 @@ class ApplyContext:
         An execution's suspicion grows each time that its worker crashes; see model/suspicion.py. Suspects have separate
         ready queues.
         """
-        return self.suspects.ready(suspicion) if is_suspect(suspicion) else self.ready
+        return self.suspects.ready(suspicion) if is_queued_apart(suspicion) else self.ready
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """Notifies the ready queues that these limits may have capacity again.

@@ -142,6 +142,9 @@ CANCELLED = 6
 # CANCELLATION: (when its next slice is due, job, 0) -> empty at first, then the next execution to check u64 and, during
 # the first pass, the newest leased execution u64. From level 4 on; see state/commands/cancelled_backlog.py.
 CANCELLATION = 9
+# BORROWING: (when to check a ready parent's limits, execution, 0) -> the period in ms u64. From level 5 on; see
+# state/rules/executions/borrowing.py.
+BORROWING = 10
 
 
 def deadline(kind: int, time_ms: int, a: int, b: int = 0) -> bytes:

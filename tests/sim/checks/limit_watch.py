@@ -1,6 +1,7 @@
 """Checks limits and queue pauses at every lease, with independent counters and token buckets."""
 
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from raftsched.model import levels
@@ -8,6 +9,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.limits import key_slot, slots_of, tenant_slot
 from raftsched.store import rows
+from raftsched.store.executions import families
 from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation
 
@@ -19,6 +21,11 @@ def _is_release(old: bytes, new: bytes) -> bool:
     statuses = (old[rows.EXECUTION_STATUS], new[rows.EXECUTION_STATUS])
     counts = (rows.EXECUTION_FAILURES, rows.EXECUTION_LOST_LEASES)
     return statuses == (ExecutionState.LEASED, ExecutionState.PENDING) and all(old[one] == new[one] for one in counts)
+
+
+def _ancestors(context: ApplyContext, job: int) -> Iterator[int]:
+    while siblings := families.range_of(context.writer, job):
+        yield (job := families.get(context.writer, siblings.family).job)
 
 
 @dataclass(slots=True)
@@ -41,6 +48,8 @@ class LimitWatch:
     # The number of leased executions for each limit slot: a queue, handler, tenant or concurrency key.
     leased: Counter[int] = field(default_factory=Counter)
     _slots: dict[int, tuple[int, ...]] = field(default_factory=dict)
+    # The ancestors' jobs of each leased execution.
+    _ancestors: dict[int, set[int]] = field(default_factory=dict)
     _buckets: dict[int, Bucket] = field(default_factory=dict)
 
     def changed(self, context: ApplyContext, execution: int, old: bytes | None, value: bytes) -> None:
@@ -50,6 +59,7 @@ class LimitWatch:
             return
         if not is_leased:
             self.leased.subtract(slots := self._slots.pop(execution))
+            del self._ancestors[execution]
             if context.level >= levels.LEVEL_4 and old is not None and _is_release(old, value):
                 # `_take` caps the refund at the burst.
                 for slot in self._buckets.keys() & slots:
@@ -60,6 +70,8 @@ class LimitWatch:
             raise Violation(f"execution {execution} was leased from a paused queue")
         slots = self._slots[execution] = slots_of(profile)
         self.leased.update(slots)
+        job = rows.number_at(value, rows.EXECUTION_JOB)
+        self._ancestors[execution] = set(_ancestors(context, job))
         for slot in slots:
             limit = context.limits.find(slot)
             if limit is None and slot == tenant_slot(profile.tenant) and profile.message.tenant:
@@ -70,13 +82,17 @@ class LimitWatch:
             if limit is None:
                 self._buckets.pop(slot, None)
                 continue
-            if 0 < limit.concurrency < self.leased[slot]:
+            if 0 < limit.concurrency < self.leased[slot] and not self._may_borrow(context, job, slot):
                 raise Violation(f"{self.leased[slot]} are leased under a limit of {limit.concurrency}: {execution}")
             if limit.rate:
                 self._take(slot, limit, context.now_ms)
-        most = profile.message.concurrency_limit
-        if profile.concurrency_key and self.leased[key_slot(profile.concurrency_key)] > most:
+        most, slot = profile.message.concurrency_limit, key_slot(profile.concurrency_key)
+        if profile.concurrency_key and self.leased[slot] > most and not self._may_borrow(context, job, slot):
             raise Violation(f"more than {most} are leased under a concurrency key: {execution}")
+
+    def _may_borrow(self, context: ApplyContext, job: int, slot: int) -> bool:
+        descendants = (execution for execution, ancestors in self._ancestors.items() if job in ancestors)
+        return context.level >= levels.LEVEL_5 and any(slot in self._slots[one] for one in descendants)
 
     def rewound(self, by_ms: int) -> None:
         for bucket in self._buckets.values():

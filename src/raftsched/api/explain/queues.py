@@ -10,7 +10,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lane_heads, lasting_obstacles, obstacle_kinds
 from raftsched.model.errors import QueueNotFound
 from raftsched.model.phrases import counted, rough_duration
-from raftsched.model.suspicion import ALONE, is_suspect
+from raftsched.model.suspicion import HIGHEST, is_suspect
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys
 from raftsched.v1.explain_pb2 import Explanation
@@ -54,7 +54,7 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
 def _examples(ctx: ExplainContext, name: str) -> list[ExecutionRecord]:
     """Returns the oldest execution for each distinct combination of obstacles, oldest first."""
     queue = int.from_bytes(ctx.view.get(ctx.view.tables.interned, keys.interned(keys.QUEUE, name)) or b"")
-    heads = [head for suspected in range(ALONE + 1) for head in lane_heads(ctx, queue, suspected)]
+    heads = [head for suspected in range(HIGHEST + 1) for head in lane_heads(ctx, queue, suspected)]
     examples: dict[tuple[bool, ...], ExecutionRecord] = {}
     for head in sorted(heads, key=lambda head: head.id):
         kinds = is_suspect(head.row.suspicion), *obstacle_kinds(ctx, ctx.profile(head.row.profile))

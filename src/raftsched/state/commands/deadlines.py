@@ -13,6 +13,7 @@ from raftsched.state.commands import cancelled_backlog, delete, restamp, run_tim
 from raftsched.state.commands.rewind.slices import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
+from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
@@ -46,7 +47,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0) -> int | None:
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
         times.append(max(timeout_ms + run_timeouts.report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
-    for kind in (keys.START_DEADLINE, *_BACKGROUND_WORK):
+    for kind in (keys.START_DEADLINE, keys.BORROWING, *_BACKGROUND_WORK):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
             times.append(start_ms)
@@ -90,6 +91,8 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
         if budget.is_spent:
             break
         start_deadline.on_deadline(context, key)
+    if timer_keys := _expired(context, keys.BORROWING, min(limit, borrowing.TIMERS_AT_ONCE)):
+        borrowing.on_timers(context, timer_keys)
     for kind, advance in _BACKGROUND_WORK.items():
         budget = Budget(context.writer, BACKGROUND_ROWS)
         for key in _expired(context, kind, limit):

@@ -16,14 +16,14 @@ import numpy as np
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
-from raftsched.model.suspicion import ALONE
+from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.granting import grant
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.dependencies import upstreams
-from raftsched.state.rules.executions import failures, notes
+from raftsched.state.rules.executions import borrowing, failures, notes
 from raftsched.state.rules.executions.lease_blocks import NewLeaseBlock
 from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
@@ -130,6 +130,10 @@ class _Leasing:
                 ready.limits_eased(list(selection.allowance.spent))
                 owner_of = dict(zip(found.ids.tolist(), owners.tolist(), strict=True))
                 owners = arrays.ints([owner_of[execution] for execution in taken.ids.tolist()])
+            if taken and ready.suspicion & BORROWS:
+                # The selection has throttled the limits that it has used up, but they do not bind the next borrower.
+                ready.limits_eased(list(selection.allowance.spent))
+                taken = _fetch(context, [one for one in taken.ids.tolist() if borrowing.confirm(context, one)])
             if taken:
                 self._grant(taken, arrays.ints(positions)[owners], progress)
                 return

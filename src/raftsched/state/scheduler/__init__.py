@@ -49,7 +49,8 @@ The other parts:
   `cursors.py` store what a restart needs. `eased_lanes.py` serves concurrency keys that many tenants share.
 * A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). Its leases
   skip the lanes that it cannot run.
-* Executions that may have crashed their workers wait in separate ready queues (`suspects.py`).
+* Executions that may have crashed their workers wait in separate ready queues (`suspects.py`). So do parents that
+  may exceed a concurrency limit (state/rules/executions/borrowing.py).
 * `buckets.py` has the token buckets of concurrency keys, and of the tenants under the default limit.
 * `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
 

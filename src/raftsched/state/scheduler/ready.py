@@ -7,13 +7,14 @@ from itertools import filterfalse, islice
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.suspicion import BORROWS
 from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.buckets import rate_of
 from raftsched.state.scheduler.cursors import LAST, SHARED, USED, WHOLE_QUEUE, Cursors
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Runs
-from raftsched.state.scheduler.limits import Allowance, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import Allowance, Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.round_robin import Turns, take_by_priority
@@ -61,6 +62,9 @@ class ReadyQueue:
         # The profile ids of the executions that `flush` will remove, and of those that it will then add.
         self._leaving: dict[int, int] = {}
         self._arriving: dict[int, int] = {}
+
+    def _limits(self) -> Limits:
+        return self._stats.limits.without_leases() if self.suspicion & BORROWS else self._stats.limits
 
     # --- adding and removing ---
 
@@ -118,7 +122,7 @@ class ReadyQueue:
             self._release(runs.queue, runs.rank, entries)
 
     def _enter(self, records: Records, blocks: Ints | int) -> None:
-        limits = self._stats.limits
+        limits = self._limits()
         for runs in lanes.divide(records, blocks):
             priorities = self._queues.setdefault(runs.queue, {})
             if (ready := priorities.get(runs.rank)) is None:
@@ -187,7 +191,7 @@ class ReadyQueue:
     def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet) -> Selection:
         """Chooses up to `limit` executions that these handlers can run, from the queues in the given order."""
         self.flush()
-        selection = Selection(Allowance(self._stats.limits, self._stats.clock.now_ms))
+        selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))
         for queue in queues:
             if limit and queue in self._queues:
                 limit -= self._select_from(queue, limit, handlers, selection)

@@ -3,12 +3,14 @@
 Each crash raises the *suspicion* of the executions that the worker had leased (model/suspicion.py). The higher it is,
 the fewer suspects may share a worker; at the highest, ALONE, a suspect runs on an otherwise empty worker. Each
 suspicion has a separate ready queue, and one lease contains executions of one suspicion only.
+
+The ready queues of parents with the flag BORROWS are kept here too, and offer one execution for each lease.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.model.suspicion import ALONE, group_size, is_suspect
+from raftsched.model.suspicion import ALONE, BORROWS, group_size, is_suspect
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.store import keys, rows
@@ -142,7 +144,7 @@ class Suspects:
             yield self._ready[ALONE], 1
         leased = self._leased.get(session, {})
         for suspicion in sorted(self._ready.keys() - {ALONE}):
-            capacity = min(map(group_size, (suspicion, *leased))) - sum(leased.values())
+            capacity = 1 if suspicion & BORROWS else min(map(group_size, (suspicion, *leased))) - sum(leased.values())
             if capacity > 0:
                 yield self._ready[suspicion], capacity
 

@@ -49,6 +49,7 @@ _PHASES = (
     _Phase("dedup", timers.repair_claim),
     _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.FULL_HISTORY_SEARCH),
     _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.BORROWING,)), levels.BORROWED_PLACES),
 )
 
 

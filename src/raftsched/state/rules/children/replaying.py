@@ -8,6 +8,7 @@ from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, parents
 from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
+from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks, journals, trees
@@ -78,6 +79,7 @@ def _continue_family(context: ApplyContext, family: Family, replay: int) -> None
     timed_out = families.scan(writer, families.own_key(family.id, families.TIMED_OUT))
     writer.delete_many(writer.tables.families, [key for key, _ in timed_out])
     family_walks.begin(writer, context.index, Walk(Action.REPLAY, family.id))
+    borrowing.watch(context, [replay])
 
 
 def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:

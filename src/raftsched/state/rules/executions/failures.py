@@ -12,7 +12,7 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoffs_ms, is_retryable, 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions import attempts, completions, run_times
+from raftsched.state.rules.executions import attempts, borrowing, completions, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.metrics import stored_counts
@@ -208,6 +208,7 @@ def lose(
         context.executions.put_many(written, values)
     for after, profiles in ready.items():
         context.ready_for(after).add_each(profiles)
+        borrowing.watch(context, sorted(profiles))
 
 
 def without_late(

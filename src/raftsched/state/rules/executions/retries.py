@@ -7,6 +7,7 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.transitions import RETRY, is_in
 from raftsched.store import arrays, keys, rows
@@ -34,3 +35,4 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) 
     pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
     context.executions.write(pending)
     make_ready(context, pending)
+    borrowing.watch(context, pending.ids.tolist())
