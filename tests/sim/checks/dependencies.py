@@ -71,8 +71,9 @@ def _check_met(account: Account, started: rows.ExecutionRow, upstreams: Upstream
 
 
 def _may_have_failed(account: Account) -> bool:
-    """Whether the job has had a dead letter, or has a rule that may have been unmet for a time."""
-    return account.record.rule != 0 or any(one.status == _FAILED for one in account.executions.values())
+    """Whether the job has had a dead letter, missed a start deadline, or has a rule that may have been unmet."""
+    is_late = any(skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE for _, skip in account.skips)
+    return is_late or account.record.rule != 0 or any(one.status == _FAILED for one in account.executions.values())
 
 
 def _has_succeeded_by(upstream: Account, account: Account, started: rows.ExecutionRow) -> bool:
@@ -171,6 +172,9 @@ def _newest_ends(account: Account) -> set[int]:
     if account.row.state == rows.JOB_UPSTREAM_FAILED:
         return {_FAILED}
     ends = {account.executions[max(account.executions)].status} if account.executions else {_SKIPPED}
+    if account.row.state == rows.JOB_CANCELLED and account.record.rule:
+        # A job that was UPSTREAM_FAILED still counts as failed after its cancel.
+        ends.add(_FAILED)
     # The job may have been triggered, and then cancelled before its scheduled time.
     return ends | {_SKIPPED} if account.row.state == rows.JOB_CANCELLED else ends
 

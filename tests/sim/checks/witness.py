@@ -32,6 +32,7 @@ from tests.sim.checks.bulk_watch import BulkWatch
 from tests.sim.checks.due_times import DueTimes
 from tests.sim.checks.feed_watch import FeedWatch
 from tests.sim.checks.history import History
+from tests.sim.checks.lasting_failures import FailureWatch
 from tests.sim.checks.lease_watch import LeaseWatch
 from tests.sim.checks.limit_watch import LimitWatch
 from tests.sim.checks.message_watch import check_refusal
@@ -116,6 +117,7 @@ class Witness:
         self.audit = AuditWatch()
         self.bulk = BulkWatch()
         self.history = History()
+        self.failures = FailureWatch()
         self.leases = LeaseWatch()
         self.limits = LimitWatch()
         self.worker_groups = WorkerGroupWatch()
@@ -338,6 +340,7 @@ class Witness:
                 if status != ExecutionState.PENDING:
                     raise Violation(f"execution {execution} began as {status}")
                 self.due_times.began(machine._context, execution, row, is_updated=machine.applies == "update_job")
+                self.failures.began(machine._context, row)
                 self.archive.began(row.job, execution)
                 self.history.fired(machine._context, execution, row)
                 continue

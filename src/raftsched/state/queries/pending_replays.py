@@ -41,7 +41,7 @@ def awaits_replay(view: View, job: JobRecord) -> bool:
             path += unevaluated
             continue
         ends = Counter(outcome.ended for key, outcome in outcomes.items() if is_final[key])
-        succeeded, failed, skipped = ends[Ended.SUCCEEDED], ends[Ended.FAILED], ends[Ended.SKIPPED]
+        succeeded, failed, skipped = ends[Ended.SUCCEEDED], ends[Ended.FAILED] + ends[Ended.MISSED], ends[Ended.SKIPPED]
         verdict = evaluate_rule(Rule(wait.rule), wait.total, succeeded=succeeded, failed=failed, skipped=skipped)
         may_unblock[path.pop()] = verdict is not Verdict.NEVER
     return may_unblock.get(first, False)

@@ -55,6 +55,9 @@ class Ended(IntEnum):
     # The upstream skipped the tick, and has neither an execution nor an instance for it, so a backfill may still run
     # it. It counts like SKIPPED. This value exists from level 3 on.
     EXCLUDED = 4
+    # The upstream missed its start deadline. Only an error step stores this value, and counts it like FAILED. It exists
+    # from level 5 on.
+    MISSED = 5
 
 
 class InstanceState(IntEnum):
@@ -187,7 +190,7 @@ class Instance:
         """Adds `change` to the number of upstreams with this outcome, a value of Ended."""
         if outcome == Ended.SUCCEEDED:
             self.succeeded += change
-        elif outcome == Ended.FAILED:
+        elif outcome in (Ended.FAILED, Ended.MISSED):
             self.failed += change
         elif outcome in (Ended.SKIPPED, Ended.EXCLUDED):
             self.skipped += change

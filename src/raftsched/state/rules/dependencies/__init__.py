@@ -9,5 +9,6 @@ that tick, and starts at most one occurrence. The rows are defined in store/jobs
 * `instances` counts an outcome and evaluates the rule. `batched_successes` is its fast path.
 * `kept_instances` bounds the stored instances. `excluded_upstreams` finds upstreams that will not run for a tick.
 * `suppression` keeps a job from starting just before it is cancelled, replaced or pruned.
+* `lasting_failures` decides whether a cancelled job counts as failed or as skipped.
 * `upstreams` lists upstream outcomes for a worker, and `result_readers` protects upstream results from retention.
 """

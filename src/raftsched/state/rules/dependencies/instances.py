@@ -21,7 +21,7 @@ from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import kept_instances, suppression
-from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_tick_propagating
+from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_cancelled, is_tick_propagating
 from raftsched.state.rules.dependencies.instance_rows import (
     DependentJob,
     counts_of,
@@ -33,6 +33,7 @@ from raftsched.state.rules.dependencies.instance_rows import (
     remove_skip_record,
     save,
 )
+from raftsched.state.rules.dependencies.lasting_failures import outcome_of_cancelled
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
@@ -62,6 +63,11 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
         return 1, 0
     if work.seen_ms:
         return _evaluate_next(context, job, work.seen_ms)
+    if work.ended == Ended.MISSED and not job.is_error_step:
+        if not work.execution:
+            # The job learns of this tick as of any other that an upstream has skipped; see excluded_upstreams.py.
+            return 1, 0
+        work = replace(work, ended=Ended.SKIPPED)
     table, writer = context.tables.waits, context.writer
     instance = keys.pack_id(work.instance)
     known = writer.get(table, downstream + instance)
@@ -126,15 +132,12 @@ def _evaluate_next(context: ApplyContext, job: DependentJob, after_ms: int) -> P
 def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
     """Whether the new outcome replaces the upstream's counted outcome.
 
-    The newest execution wins, except that a cancelled replay does not turn a dead letter's failure into a skip.
+    The newest execution wins, except that cancelling the upstream or its replay does not turn a failure into a skip.
     """
-    if not before.execution:
-        return True
-    is_cancelled_replay = (before.ended, work.ended) == (
-        Ended.FAILED,
-        Ended.SKIPPED,
-    ) and context.level >= levels.CANCELLED_REPLAYS_IGNORED
-    return work.execution > before.execution and not is_cancelled_replay
+    needed = levels.CANCELLED_REPLAYS_IGNORED if before.execution else levels.LASTING_FAILURES
+    if before.ended in (Ended.FAILED, Ended.MISSED) and work.ended == Ended.SKIPPED and context.level >= needed:
+        return False
+    return not before.execution or work.execution > before.execution
 
 
 def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
@@ -222,14 +225,15 @@ def _count_as_skipped(
 ) -> int:
     """Counts the upstream as skipped in the instance, unless it has an outcome or may still get one.
 
-    Returns 1 if counted.
+    It counts as failed if its own upstreams had ruled out this tick before it was cancelled. Returns 1 if counted.
     """
     writer, table = context.writer, context.tables.waits
     outcome = job.packed_job + instance + upstream
     if writer.get(table, outcome) is not None or _may_still_report(context, upstream, instance):
         return 0
-    writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
-    counts.count(Ended.SKIPPED, 1)
+    ended = outcome_of_cancelled(context, upstream, instance) if is_cancelled(context, upstream) else Ended.SKIPPED
+    writer.put(table, outcome, Outcome(ended, 0).pack())
+    counts.count(ended, 1)
     return 1
 
 

@@ -53,6 +53,7 @@ from raftsched.v1 import execution_pb2
 KEPT_INSTANCES_MAX = 1_000
 # The most instances that one call examines for dropping.
 _DROP_CANDIDATES = 64
+_WITHOUT_RUN = frozenset(Outcome(ended, 0).pack() for ended in (Ended.EXCLUDED, Ended.MISSED))
 
 
 def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
@@ -206,7 +207,7 @@ def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int
         return 1
     if state.ended + wait.once < wait.total or counts_of(context, job, keys.NO_INSTANCE).ended < wait.once:
         return 1
-    if state.skipped and _has_excluded_upstream(context, job, instance_ms):
+    if (state.skipped or state.failed) and _has_excluded_upstream(context, job, instance_ms):
         return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_permanently(context, execution_row):
@@ -232,7 +233,7 @@ def _has_excluded_upstream(context: ApplyContext, job: DependentJob, instance_ms
     """
     prefix = job.packed_job + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(job.wait.upstreams)]
-    return Outcome(Ended.EXCLUDED, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
+    return not _WITHOUT_RUN.isdisjoint(context.writer.get_each(context.tables.waits, outcomes))
 
 
 def _has_ended_permanently(context: ApplyContext, execution_row: bytes) -> bool:

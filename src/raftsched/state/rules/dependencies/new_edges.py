@@ -13,6 +13,7 @@ from raftsched.model.dag import Rule, check_upstream_rule, topological_order
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
+from raftsched.state.rules.dependencies.lasting_failures import outcome_of_cancelled
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
@@ -27,6 +28,7 @@ from raftsched.store.jobs.dependency_rows import (
     Work,
     WorkKind,
 )
+from raftsched.v1 import execution_pb2
 
 _RULES = frozenset(map(int, Rule))
 _RULES_BEFORE_LEVEL_4 = _RULES - {Rule.ANY_FAILED}
@@ -133,8 +135,9 @@ def write(context: ApplyContext, plan: Plan, job_ids: Sequence[int]) -> None:
         if counted:
             counts = Instance()
             for upstream, outcome in counted:
-                counts.count(outcome.ended, 1)
-                waits.append((packed_job + keys.NO_INSTANCE + upstream, outcome.pack()))
+                ended = Ended.SKIPPED if outcome.ended == Ended.MISSED and rule != Rule.ANY_FAILED else outcome.ended
+                counts.count(ended, 1)
+                waits.append((packed_job + keys.NO_INSTANCE + upstream, Outcome(ended, outcome.execution).pack()))
             waits.append((packed_job + keys.NO_INSTANCE, counts.pack()))
             met.append(Work(WorkKind.EVALUATE, job_ids[number]))
     waits.sort()
@@ -218,7 +221,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
             if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
                 upstreams.gone.append(packed_job)
         elif job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
-            upstreams.outcomes[packed_job] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
+            upstreams.outcomes[packed_job] = _outcome_after_cancel(context, packed_job, job_row)
         elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED or _is_paused_unmet(context, packed_job, job_row):
             upstreams.outcomes[packed_job] = Outcome(Ended.FAILED, 0)
         elif job_row[rows.JOB_STATE] == rows.JOB_FIRED:
@@ -226,9 +229,26 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
     executions = dict(context.executions.get_many(fired.values()))
     for packed_job, execution_key in fired.items():
         ended = OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
-        if ended is not None:
+        if ended is Ended.SKIPPED:
+            upstreams.outcomes[packed_job] = _outcome_after_cancel(context, packed_job, found[packed_job])
+        elif ended is not None:
             upstreams.outcomes[packed_job] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams
+
+
+def _outcome_after_cancel(context: ApplyContext, packed_job: bytes, job_row: bytes) -> Outcome:
+    """Returns the outcome of a cancelled one-off, as its earlier downstreams have it."""
+    execution = keys.unpack_id(execution_key := job_row[rows.JOB_LAST_EXECUTION])
+    execution_row = context.executions.get(execution_key)
+    if execution_row and execution_row[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED:
+        is_replay = rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
+        if is_replay and context.level >= levels.LASTING_FAILURES:
+            return Outcome(Ended.FAILED, execution)
+        skip = context.writer.get(context.tables.skipped, packed_job + execution_row[rows.EXECUTION_SCHEDULED_FOR])
+        is_late = skip and rows.SkippedRow.unpack(skip).reason == execution_pb2.SKIP_REASON_START_DEADLINE
+        if is_late and context.level >= levels.MISSED_DEADLINES_FAIL:
+            return Outcome(Ended.MISSED, execution)
+    return Outcome(outcome_of_cancelled(context, packed_job), execution)
 
 
 def _refuse_error_steps(context: ApplyContext, outside: dict[int, list[bytes]], upstreams: list[bytes]) -> None:

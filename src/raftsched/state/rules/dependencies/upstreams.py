@@ -29,6 +29,7 @@ _STATES: dict[int, worker_pb2.UpstreamState] = {
     Ended.NONE: worker_pb2.UPSTREAM_STATE_UNFINISHED,
     Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
     Ended.FAILED: worker_pb2.UPSTREAM_STATE_FAILED,
+    Ended.MISSED: worker_pb2.UPSTREAM_STATE_SKIPPED,
     Ended.SKIPPED: worker_pb2.UPSTREAM_STATE_SKIPPED,
     Ended.EXCLUDED: worker_pb2.UPSTREAM_STATE_SKIPPED,
 }
@@ -71,6 +72,8 @@ def of_executions(context: ApplyContext, taken: ExecutionBatch) -> list[tuple[in
             # A step depends only on steps of its own workflow, so the upstream's name is found in that workflow.
             name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
             found.append(Upstream(name.decode() if name else "", job, execution, state))
+            if ended == Ended.MISSED:
+                found[-1].error = "missed its start deadline"
         listed.append((ids[at], found))
     _add_errors(context, [one for _, found in listed for one in found if one.state == worker_pb2.UPSTREAM_STATE_FAILED])
     return listed

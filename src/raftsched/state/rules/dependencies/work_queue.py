@@ -28,6 +28,7 @@ from raftsched.state.rules.dependencies import (
     new_edges,
     workflows,
 )
+from raftsched.state.rules.dependencies.lasting_failures import outcome_of_cancelled
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table, retirement_flags
@@ -111,6 +112,8 @@ def _notifications(
 ) -> list[Work]:
     """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`, which says whether each job recurs."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
+    if ended.are_skipped and context.level >= levels.MISSED_DEADLINES_FAIL:
+        outcome = Ended.MISSED
     batch = ended.batch
     fields = batch.ids, batch.causes & rows.CAUSE_BITS, batch["scheduled_for_ms"], batch["fired_ms"]
     for packed_job, execution, cause, tick_ms, fired_ms in zip(
@@ -167,13 +170,13 @@ def _close_items(context: ApplyContext, ended: EndedExecutions, packed_jobs: Seq
 def cancelled(context: ApplyContext, packed_job: bytes, newest_execution: bytes) -> None:
     """Queues the notification that the job was cancelled.
 
-    Downstreams that still wait for the job count it as skipped.
+    Downstreams that still wait for the job count it as skipped, unless its own upstreams had made it fail.
     """
     if not context.graph.has_edges:
         return
     if context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_ONCE:
-        execution = keys.unpack_id(newest_execution)
-        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(packed_job), 0, execution, Ended.SKIPPED))
+        execution, ended = keys.unpack_id(newest_execution), outcome_of_cancelled(context, packed_job)
+        context.graph.add(Work(WorkKind.NOTIFY, keys.unpack_id(packed_job), 0, execution, ended))
     else:
         _will_not_run_again(context, packed_job)
 

@@ -143,7 +143,7 @@ def _start(
     if ran_ahead.has_run(context, packed_job, fire_ms):
         return job_row, fire_ms
     if start_deadline.has_passed(context, profile, fire_ms, OF_SCHEDULE):
-        start_deadline.record(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
+        start_deadline.skip_unfired(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
         return job_row, fire_ms
     started = overlap.start(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:

@@ -123,7 +123,7 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
         (occurrence,) = first
         overlap_queue.remove(context, packed_job, occurrence.place)
         if start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
-            start_deadline.record(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+            start_deadline.skip_unfired(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
         execution_key, _ = _spawn(
             context,

@@ -7,6 +7,7 @@ backfills and occurrences started by upstreams run however old their scheduled t
 
 from collections.abc import Sequence
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -15,6 +16,7 @@ from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
@@ -77,6 +79,15 @@ def record(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_f
     skipped.record_one(context, packed_job, job_row, reason, scheduled_for_ms, is_tick=not cause)
 
 
+def skip_unfired(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
+    """Like `record`, for an occurrence without an execution, whose end would have informed the job's error steps."""
+    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(packed_job)) == EDGES_RECURRING
+    if has_downstreams and context.level >= levels.MISSED_DEADLINES_FAIL:
+        job = keys.unpack_id(packed_job)
+        context.graph.add(Work(WorkKind.NOTIFY, job, scheduled_for_ms, ended=Ended.MISSED, opens_ms=context.now_ms))
+    record(context, packed_job, job_row, scheduled_for_ms, cause)
+
+
 def without_expired(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
@@ -122,7 +133,7 @@ def _skip_queued(context: ApplyContext, packed_job: bytes, place: int) -> None:
     # passed.
     if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, packed_job, place)
-        record(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+        skip_unfired(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
 
 
 def has_expired(context: ApplyContext, execution_row: bytes) -> bool:

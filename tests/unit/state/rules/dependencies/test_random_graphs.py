@@ -28,6 +28,8 @@ class Model:
         self.cancelled: set[int] = set()
         # The outcome of the newest finished execution of each job that has fired.
         self.ended: dict[int, str] = {}
+        # Each job's latest verdict, which its cancel makes final.
+        self.memo: dict[int, Verdict] = {}
 
     def verdict(self, number: int) -> Verdict:
         outcomes = [self.outcome(upstream) for upstream in self.upstreams[number]]
@@ -41,14 +43,13 @@ class Model:
 
     def outcome(self, number: int) -> str | None:
         if number in self.cancelled:
-            return K
+            return F if self.memo.get(number) is Verdict.NEVER else K
         if number in self.fired:
             return self.ended.get(number)
         return F if self.memo[number] is Verdict.NEVER else None
 
     def evaluate(self) -> None:
         """Evaluates all rules. Upstreams have lower numbers, so one pass in order suffices."""
-        self.memo: dict[int, Verdict] = {}
         for number in range(len(self.upstreams)):
             if number not in self.fired and number not in self.cancelled:
                 self.memo[number] = self.verdict(number)

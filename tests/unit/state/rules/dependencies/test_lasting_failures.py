@@ -1,0 +1,55 @@
+"""Ending a job that has failed, or that cannot run, starts no `none_failed` downstream."""
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.results import Rejected
+from raftsched.store import keys
+from tests.unit.state.support.graphs import NONE_FAILED, UPSTREAM_FAILED, Graph
+from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command
+
+
+@pytest.mark.parametrize("command", [command_pb2.CancelJob, command_pb2.DeleteJob])
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("every_ms", [0, MINUTE_MS])
+def test_ending_a_job_behind_a_failure_starts_nothing(
+    node: Node, command: type, is_paused: bool, every_ms: int
+) -> None:
+    world = Graph(node)
+    test, lint, build, deploy = world.create([[], [], [0], [1, 2]], rules={3: NONE_FAILED}, every_ms=every_ms)
+    if is_paused:
+        node.do(command_pb2.PauseJob(job=build))
+    world.finish(lint)
+    dead_letter = world.finish(test, fail=True)
+    for one in (
+        command(job=build),
+        command_pb2.DiscardDeadLetters(executions=keys.pack_id(dead_letter)),
+        command_pb2.DeleteJob(job=test),
+    ):
+        assert not isinstance(node.do(one), Rejected)
+        world.drain()
+    assert not world.fired(deploy)
+    assert len(node.skipped(deploy)) == 1 if every_ms else world.state(deploy) == UPSTREAM_FAILED
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
+@pytest.mark.parametrize("cancels_replay", [False, True])
+def test_a_new_downstream_sees_the_failure_behind_a_cancel(node: Node, node_level: int, cancels_replay: bool) -> None:
+    world = Graph(node)
+    test, build = world.create([[], [0]])
+    dead_letter = world.finish(test, fail=True)
+    if cancels_replay:
+        node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(dead_letter)))
+    node.do(cancel_command(upstream := test if cancels_replay else build))
+    (deploy,) = world.create([[]], outside={0: [upstream]}, rules={0: NONE_FAILED})
+    assert world.fired(deploy) == (node_level < levels.LEVEL_5)
+
+
+def test_a_job_that_a_replay_has_revived_is_skipped_by_its_cancel(node: Node) -> None:
+    world = Graph(node)
+    test, _, build, deploy = world.create([[], [], [0, 1], [2]], rules={3: NONE_FAILED})
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(world.finish(test, fail=True))))
+    world.finish(test)
+    node.do(cancel_command(build))
+    assert world.fired(deploy) == 1
