@@ -2,6 +2,7 @@
 
 import json
 import threading
+import weakref
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -323,7 +324,7 @@ class Context:
                 Run(self._block, self._index, self.open_notes()),
                 namespace=self.namespace,
                 idempotency_key=self.idempotency_key,
-                stopped=lambda: None if self.stop_reason is None else ExecutionStopped(self.stop_reason),
+                stopped=partial(_stop_of, weakref.ref(self)),
             ),
         )
 
@@ -536,6 +537,12 @@ class Context:
             event = self._event
         if event is not None:
             event.set()
+
+
+def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:
+    """The reference is weak, so that a run's journal is freed without the garbage collector."""
+    context = reference()
+    return None if context is None or context.stop_reason is None else ExecutionStopped(context.stop_reason)
 
 
 # Set while a handler runs. Its asyncio tasks and `asyncio.to_thread` inherit the value.

@@ -41,6 +41,7 @@ def _in_callers() -> Iterator[Any]:
 
 
 def _subclasses(base: type) -> Iterator[Any]:
-    for kind in reversed(type.__subclasses__(base)):
+    direct: list[type] = type.__subclasses__(base)
+    for kind in reversed(direct):
         yield kind
         yield from _subclasses(kind)

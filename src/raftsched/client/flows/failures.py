@@ -61,6 +61,10 @@ class Failures:
             sources = [one for one in sources if one.is_concurrent or (one.spawn and one.calls == self.calls)]
         elif not sources:
             sources, spawns = self._steps_since_wait, spawns | self._last_reported
+        if any(one.is_concurrent for one in sources):
+            # A TaskGroup cancels the steps beside one that fails. They must run again together with it.
+            cancelled = (one for one in self._steps_since_wait if isinstance(one.error, asyncio.CancelledError))
+            sources = [*sources, *(one for one in cancelled if any(one.calls == source.calls for source in sources))]
         steps = {one.step for one in sources if one.step and self._may_count_as_handled(one)}
         return steps, spawns | {one.spawn for one in sources if one.spawn}
 

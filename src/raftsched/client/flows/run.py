@@ -112,7 +112,12 @@ class Run:
         """Fixes the run's outcome, unless it has one. Raises that outcome, or `refusal` in its place."""
         if self._refusal is None:
             self.ending, self._refusal = ending, ending if refusal is None else refusal
-        raise self._refusal
+        self._refuse(self._refusal)
+
+    @staticmethod
+    def _refuse(refusal: BaseException) -> NoReturn:
+        # A stored exception with a traceback would keep the variables of every waiting handler alive, in a cycle.
+        raise Suspended(*refusal.args) if isinstance(refusal, Suspended) else refusal
 
     def snooze(self, delay_s: float, reason: str) -> NoReturn:
         """Ends the run with a snooze. The handler gets Suspended, so that no `except Exception` starts a fallback."""
@@ -135,7 +140,7 @@ class Run:
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
         await self.wait_for(calls, lambda operation: operation.has_failed)
         if self._refusal is not None:
-            raise self._refusal
+            self._refuse(self._refusal)
         if self.is_strict:
             self.require_journal("A strict handler")
 

@@ -9,9 +9,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from raftsched.client import Client, Context, Waiting, Worker, tracing
+from raftsched.client import Client, Context, JobFailed, RetryPolicy, Waiting, Worker, tracing
 from raftsched.client.spans import Spans
-from tests.unit.client.worker.waiting_tasks import blocking, day, in_a_group
+from tests.unit.client.worker.waiting_tasks import blocking, day, in_a_group, returns_early, stages
 from tests.waiting import DEADLINE_S, eventually
 
 
@@ -70,3 +70,21 @@ async def test_a_wait_during_a_drain_stays_a_wait(node: str) -> None:
         await app.serve()
         execution = await anext(client.executions(job.id, linearizable=True))
         assert execution.waiting == Waiting(signal="go", returned=False)
+
+
+@pytest.mark.parametrize("process", [False, True])
+async def test_a_worker_follows_the_journal(node: str, caplog: pytest.LogCaptureFixture, process: bool) -> None:
+    app = Worker([node], queues=[f"journal-{process:d}"], concurrency=1)
+    task = app.task(strict=True, process=process, retry=RetryPolicy(max_attempts=2, initial_backoff=0.001))
+    async with Client([node]) as client:
+        staged, early = await client.create_many([task(one).prepare().spec for one in (stages, returns_early)])
+        serving = asyncio.create_task(app.serve())
+        try:
+            await client.wait_value(staged, timeout=DEADLINE_S)
+            with pytest.raises(JobFailed, match="returned without reaching the step 'a'"):
+                await client.wait_value(early, timeout=DEADLINE_S)
+        finally:
+            app.stop()
+            await serving
+    # The second stage has failed in a run that began as the last attempt.
+    assert [one.job for one in caplog.records if one.levelno == logging.ERROR] == [early]

@@ -48,3 +48,18 @@ async def in_a_group(ending: str) -> int:
             return -1
         raise
     return sum([result.day async for result in parts.results_async()])
+
+
+def _fails_at_first() -> None:
+    if current_context().attempt == 1:
+        raise ConnectionError
+
+
+def stages() -> None:
+    for name in "ab":
+        current_context().step(name, _fails_at_first)
+
+
+def returns_early() -> None:
+    if current_context().attempt == 1:
+        stages()

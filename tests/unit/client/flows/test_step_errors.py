@@ -1,0 +1,106 @@
+"""A step's error comes back from JSON as the code that caught it has seen it."""
+
+import json
+import subprocess
+import sys
+import threading
+import urllib.error
+from dataclasses import dataclass
+from decimal import Decimal
+
+import pydantic
+import pytest
+from django.core.exceptions import ValidationError
+
+from raftsched.client import InvalidField, RetryAfter, StepFailed
+from raftsched.client.flows.step_errors import rebuilt_error, stored_error
+from raftsched.v1.child_pb2 import StepError
+
+
+class Declined(ValueError):
+    def __init__(self, *, amount: object) -> None:
+        self.amount = amount
+
+    def __str__(self) -> str:
+        return f"declined {self.amount}"
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen(Exception):
+    code: int | None
+
+
+def copy_of(error: BaseException) -> BaseException:
+    return rebuilt_error(stored_error(error))
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        KeyError(("a", 1)),
+        FileNotFoundError(2, "missing", "a.txt"),
+        ConnectionError("down"),
+        UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"),
+        json.JSONDecodeError("bad", "{", 1),
+        subprocess.CalledProcessError(3, ["ls"], b"\xff"),
+        urllib.error.URLError(TimeoutError("slow")),
+        ValidationError({"name": ["too long"]}),
+        ExceptionGroup("two", [KeyError(1), Declined(amount=2)]),
+        Declined(amount=Decimal("1.50")),
+        Frozen(None),
+        RetryAfter(30),
+        InvalidField("bad", field="name", metadata={"a": "b"}),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+def test_an_error_keeps_its_class_text_and_attributes(error: Exception) -> None:
+    copy = copy_of(error)
+    assert (type(copy), str(copy), repr(copy), repr(vars(copy))) == (
+        type(error),
+        str(error),
+        repr(error),
+        repr(vars(error)),
+    )
+
+
+def test_a_local_class_is_that_of_the_calling_run() -> None:
+    def define() -> type[Exception]:
+        class Local(Exception):
+            pass
+
+        return Local
+
+    others = [define()]
+    own = define()
+    others.append(define())
+    error = ValueError()
+    error.__cause__ = others[0]()
+    assert type(copy_of(error).__cause__) is own
+
+
+def test_a_missing_class_is_not_imported_but_replaced_by_its_base() -> None:
+    stored = stored_error(Declined(amount=7))
+    stored.details = stored.details.replace(__name__.encode(), b"this")
+    copy = rebuilt_error(stored)
+    assert type(copy).__bases__ == (ValueError, StepFailed)
+    assert (str(copy), copy.amount, copy.error_class) == ("declined 7", 7, "this.Declined")
+    assert "this" not in sys.modules
+
+
+@pytest.mark.parametrize("amount", [threading.Lock(), "é" * 100_000], ids=["no JSON", "large"])
+def test_an_error_without_an_attribute_keeps_its_class_and_text(amount: object) -> None:
+    stored = stored_error(Declined(amount=amount))
+    copy = rebuilt_error(stored)
+    assert (isinstance(copy, Declined), hasattr(copy, "amount"), str(copy)) == (True, False, stored.message)
+
+
+def test_pydantics_error_keeps_its_class() -> None:
+    with pytest.raises(pydantic.ValidationError) as raised:
+        pydantic.TypeAdapter(int).validate_python("a")
+    assert type(copy_of(raised.value)) is pydantic.ValidationError
+
+
+@pytest.mark.parametrize("details", [b"", b"[]", b'{"name":"TypeError"}'])
+def test_an_error_of_another_sdk_is_a_step_failed(details: bytes) -> None:
+    copy = rebuilt_error(StepError(message="no", error_class="TypeError", details=details))
+    assert (type(copy), str(copy), copy.error_class) == (StepFailed, "no", "TypeError")

@@ -1,0 +1,335 @@
+"""Each run of a handler follows the journal of its earlier runs, against a real node."""
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from raftsched.client import (
+    ChildFailed,
+    Context,
+    Execution,
+    JobSpec,
+    JournalMismatch,
+    PermanentError,
+    RetryPolicy,
+    Unavailable,
+    Worker,
+)
+from raftsched.client.flows import run
+from raftsched.testing import LocalCluster
+
+ENDLESS = JobSpec("endless", queue="nobody")
+
+
+class Flow:
+    """One parent, with effects that are recorded and that fail while they are `down`."""
+
+    def __init__(self, app: Worker, cluster: LocalCluster) -> None:
+        self.app, self.cluster = app, cluster
+        self.effects: list[str] = []
+        self.down: set[str] = set()
+        self.task = app.task(name="act", retry=RetryPolicy(max_attempts=1))(self.act)
+        cluster.raise_errors = False
+
+    def act(self, name: str) -> str:
+        if name in self.down:
+            raise ConnectionError(name)
+        self.effects.append(name)
+        return name
+
+    def start(self, parent: Callable[[Context], Any], *, strict: bool = True) -> Execution:
+        self.app.handler("parent", strict=strict)(parent)
+        self.cluster.add_worker(self.app)
+        self.job = self.cluster.client.create("parent").id
+        return self.settle()
+
+    def settle(self) -> Execution:
+        self.cluster.advance(60)
+        return self.cluster.client.get_execution(self.cluster.client.get(self.job).last_execution_id)
+
+    def signal(self, name: str = "go") -> Execution:
+        self.cluster.client.signal(self.job, name, 7)
+        return self.settle()
+
+    def replay(self) -> Execution:
+        self.down.clear()
+        self.cluster.client.replay([self.cluster.client.get(self.job).last_execution_id])
+        return self.settle()
+
+
+@pytest.fixture
+def flow(app: Worker, cluster: LocalCluster) -> Flow:
+    return Flow(app, cluster)
+
+
+@pytest.fixture
+def on_request(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[str], object]]:
+    """Functions that are called with the method's name before each request of a run."""
+    send, listeners = run._send, []
+
+    async def observed(request: Any, client: Any) -> Any:
+        for listener in listeners:
+            listener(type(request).__name__.removesuffix("Request"))
+        return await send(request, client)
+
+    monkeypatch.setattr(run, "_send", observed)
+    return listeners
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_handled_error_is_remembered_for_each_try(flow: Flow, strict: bool) -> None:
+    def parent(ctx: Context) -> None:
+        for _ in range(2):
+            with contextlib.suppress(ConnectionError):
+                ctx.step("card", flow.act, "card")
+                return
+        ctx.wait(signal="go")
+
+    flow.down = {"card"}
+    flow.start(parent, strict=strict)
+    flow.down.clear()
+    assert (flow.signal().state, flow.effects) == ("SUCCEEDED", [])
+
+
+def test_an_inner_step_fails_only_for_this_run(flow: Flow) -> None:
+    def parent(ctx: Context) -> None:
+        def outer() -> None:
+            try:
+                ctx.step("a", flow.act, "a")
+            finally:
+                ctx.step("b", flow.act, "b")
+
+        ctx.step("outer", outer)
+        ctx.wait(signal="go")
+
+    flow.down = {"a"}
+    assert flow.start(parent).state == "DEAD_LETTER"
+    flow.replay()
+    assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["b", "a"])
+
+
+def test_a_mismatch_cannot_be_caught_and_reaches_the_test(flow: Flow) -> None:
+    def parent(ctx: Context) -> None:
+        with contextlib.suppress(JournalMismatch):
+            ctx.step(f"pay-{len(flow.effects)}", flow.act, "pay")
+            ctx.wait(signal="go")
+
+    flow.start(parent)
+    flow.cluster.raise_errors = True
+    with pytest.raises(JournalMismatch, match="the step 'pay-1' without reaching the step 'pay-0', which is entry 0"):
+        flow.signal()
+    assert (flow.settle().error_class, flow.effects) == ("raftsched.JournalMismatch", ["pay"])
+
+
+@pytest.mark.parametrize(
+    ("strict", "declares", "expected"),
+    [(True, False, ("DEAD_LETTER", False)), (False, False, ("SUCCEEDED", True)), (True, True, ("SUCCEEDED", False))],
+)
+def test_an_early_return(flow: Flow, strict: bool, declares: bool, expected: tuple[str, bool]) -> None:
+    def parent(ctx: Context) -> object:
+        if flow.effects:
+            return ctx.end_early(1) if declares else 1
+        ctx.spawn([flow.task.prepare("a")])
+        return ctx.wait()
+
+    execution = flow.start(parent, strict=strict)
+    assert (execution.state, bool(execution.journal.warning)) == expected
+
+
+def test_a_patch_applies_only_ahead_of_the_journal_and_a_wait_takes_the_first_signal(flow: Flow) -> None:
+    is_deployed = False
+
+    def parent(ctx: Context) -> object:
+        if is_deployed and ctx.patched("before"):
+            ctx.step("before", flow.act, "before")
+        first = ctx.wait_any("paid", "cancelled")
+        if is_deployed and ctx.patched("after"):
+            ctx.step("after", flow.act, "after")
+        ctx.wait(signal="paid")
+        return first
+
+    flow.start(parent)
+    is_deployed = True
+    flow.signal("cancelled")
+    assert flow.signal("paid").state == "SUCCEEDED"
+    assert (flow.cluster.client.wait_value(flow.job), flow.effects) == (["cancelled", 7], ["after"])
+
+
+@pytest.mark.parametrize(
+    ("strict", "allows", "expected"),
+    [(True, False, ("DEAD_LETTER", False)), (False, False, ("SUCCEEDED", True)), (True, True, ("SUCCEEDED", False))],
+)
+def test_a_failed_child(flow: Flow, strict: bool, allows: bool, expected: tuple[str, bool]) -> None:
+    def parent(ctx: Context) -> None:
+        ctx.spawn(map(flow.task.prepare, "ab"))
+        ctx.wait(allow_failures=allows)
+
+    flow.down = {"b"}
+    execution = flow.start(parent, strict=strict)
+    assert (execution.state, bool(execution.journal.warning)) == expected
+
+
+def test_every_run_gets_the_child_that_failed_first(flow: Flow) -> None:
+    seen = []
+
+    def parent(ctx: Context) -> None:
+        parts = ctx.spawn([ENDLESS, flow.task.prepare("b")])
+        try:
+            ctx.wait(fail_fast=True)
+        except ChildFailed as error:
+            seen.append(error.metadata["error_class"])
+            with pytest.raises(ChildFailed):
+                list(parts.results())
+            parts.cancel()
+        ctx.wait(signal="go")
+
+    flow.down = {"b"}
+    flow.start(parent)
+    assert (flow.signal().state, seen) == ("SUCCEEDED", ["ConnectionError"] * 2)
+
+
+def test_a_lost_result_never_repeats_its_step(flow: Flow) -> None:
+    def large() -> str:
+        return flow.act("a") * 70_000
+
+    assert "has taken effect, but its result is lost" in flow.start(lambda ctx: ctx.step("a", large)).error
+    assert (flow.replay().state, flow.effects) == ("SUCCEEDED", ["a"])
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_send_is_a_step(flow: Flow, strict: bool) -> None:
+    def parent(ctx: Context) -> object:
+        handles = [ctx.step("a", flow.task.send, "a"), ctx.step("b", lambda: flow.task.send("b"))]
+        handles += ctx.step("c", flow.app.send_many, [flow.task.prepare("c")])
+        ctx.wait(signal="go")
+        return [sent.result() for sent in handles if sent.is_new]
+
+    flow.start(parent, strict=strict)
+    assert flow.signal().state == "SUCCEEDED"
+    assert flow.cluster.client.wait_value(flow.job) == sorted(flow.effects) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("when", ["claim", "function", "gather"])
+def test_a_timeout_around_a_step_is_remembered(flow: Flow, when: str) -> None:
+    timeouts = []
+
+    async def parent(ctx: Context) -> None:
+        async def hang() -> None:
+            flow.act("hang")
+            if len(flow.effects) == len(names):
+                limit.reschedule(0)
+            await asyncio.Event().wait()
+
+        try:
+            async with asyncio.timeout(0 if when == "claim" and not timeouts else None) as limit:
+                steps = [ctx.step_async(name, hang) for name in names]
+                await (asyncio.gather(*steps) if when == "gather" else steps[0])
+        except TimeoutError:
+            timeouts.append(None)
+            await ctx.wait_async(signal="go")
+
+    names = "ab" if when == "gather" else "a"
+    flow.start(parent)
+    assert (flow.signal().state, len(timeouts)) == ("SUCCEEDED", 2)
+    assert len(flow.effects) == (0 if when == "claim" else len(names))
+
+
+def test_a_timeout_of_wait_for_is_remembered(flow: Flow) -> None:
+    limits_s = [0.01, None]
+
+    async def parent(ctx: Context) -> None:
+        try:
+            await asyncio.wait_for(ctx.step_async("hang", asyncio.Event().wait), limits_s.pop(0))
+        except TimeoutError:
+            await ctx.wait_async(signal="go")
+
+    flow.start(parent)
+    assert flow.signal().state == "SUCCEEDED"
+
+
+def test_a_timeout_during_the_completion_starts_no_fallback(flow: Flow) -> None:
+    async def parent(ctx: Context) -> None:
+        try:
+            async with asyncio.timeout(None) as limit:
+                await ctx.step_async("card", lambda: limit.reschedule(0) or flow.act("card"))
+        except TimeoutError:
+            flow.act("invoice")
+
+    assert (flow.start(parent).state, flow.effects) == ("SUCCEEDED", ["card"])
+
+
+@pytest.mark.parametrize("is_caught", [True, False])
+def test_a_task_group_cancels_its_steps_in_every_run(flow: Flow, is_caught: bool) -> None:
+    async def slow() -> None:
+        if flow.down:
+            await asyncio.Event().wait()
+        flow.act("slow")
+
+    async def parent(ctx: Context) -> None:
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(ctx.step_async("slow", slow))
+                group.create_task(ctx.step_async("a", flow.act, "a"))
+        except* ConnectionError:
+            if not is_caught:
+                await ctx.step_async("log", int)
+                raise
+        await ctx.wait_async(signal="go")
+
+    flow.down = {"a"}
+    flow.start(parent, strict=is_caught)
+    if not is_caught:
+        flow.replay()
+    assert (flow.signal().state, sorted(flow.effects)) == ("SUCCEEDED", [] if is_caught else ["a", "slow"])
+
+
+def test_a_draining_worker_finishes_its_steps_and_begins_no_other(flow: Flow) -> None:
+    async def parent(ctx: Context) -> None:
+        async def first() -> None:
+            flow.cluster.drain()
+            await ctx.step_async("inner", flow.act, "inner")
+
+        async def second() -> None:
+            if flow.effects == ["run"]:
+                await ctx.draining.wait_async()
+            await ctx.step_async("second", flow.act, "second")
+
+        flow.act("run")
+        await asyncio.gather(ctx.step_async("first", first), second())
+
+    assert flow.start(parent).attempts[0].error_class == "raftsched.Shutdown"
+    assert flow.effects == ["run", "inner", "run", "second"]
+
+
+def test_an_outage_is_not_the_failure_of_a_step(flow: Flow, on_request: list[Any]) -> None:
+    def fail_once(_method: str) -> None:
+        on_request.clear()
+        raise Unavailable
+
+    def parent(ctx: Context) -> None:
+        for name in ("card", "invoice"):
+            with contextlib.suppress(Exception):
+                ctx.step(name, flow.act, name)
+                return
+        raise PermanentError
+
+    on_request.append(fail_once)
+    assert (flow.start(parent).state, flow.effects) == ("SUCCEEDED", ["card"])
+
+
+def test_a_chain_sends_no_remembered_call(flow: Flow, on_request: list[Any]) -> None:
+    def parent(ctx: Context) -> None:
+        for name in "abcde":
+            link = ctx.spawn([flow.task.prepare(ctx.step(name, str, name))], key=name)
+            ctx.wait()
+            assert list(link.results()) == [name]
+
+    methods: list[str] = []
+    on_request.append(methods.append)
+    assert flow.start(parent).state == "SUCCEEDED"
+    each = {"GetJournal": 1, "Claim": 1, "Complete": 1, "SpawnChildren": 2, "CheckWait": 2, "ListChildren": 1}
+    assert Counter(methods) == {method: 5 * count for method, count in each.items()}
