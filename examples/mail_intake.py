@@ -25,12 +25,12 @@ def consume(name: str) -> int:
     return PAGES[name]
 
 
-@app.task
+@app.task(strict=True)
 def intake(mail: int) -> str:
     ctx = current_context()
     # This line runs again after the wait or a crash. It then gets the same children, even if the mailbox has changed.
     parts = ctx.spawn(consume.prepare(name) for name in attachments(mail))
-    ctx.wait(timeout=7200)
+    ctx.wait(timeout=7200, allow_failures=True)
     if failed := parts.failed():
         return f"could not file attachment {', '.join(str(child.position + 1) for child in failed)} of {len(parts)}"
     return f"filed {sum(parts.results())} pages"

@@ -32,7 +32,7 @@ async def import_object(project: uuid.UUID, kind: str, number: int) -> str:
     return f"{project}/{kind}/{number}"
 
 
-@app.task
+@app.task(strict=True)
 async def import_project() -> str:
     ctx = current_context()
     # The handler starts again after each wait. Without the step, each run would create another project.
@@ -41,10 +41,9 @@ async def import_project() -> str:
     for kind in STAGES:
         calls = (import_object.prepare(project, kind, number) async for number in remote_objects(kind))
         stage = await ctx.spawn_async(calls, key=kind)
-        await ctx.wait_async()
         # A failed object raises ChildFailed here. A replay of this job then repeats only the failed objects.
-        async for _path in stage.results_async():
-            imported += 1
+        await ctx.wait_async()
+        imported += len(stage)
     reviewer = await ctx.wait_async(signal="approved")
     return f"{imported} objects, approved by {reviewer}"
 
