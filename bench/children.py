@@ -1,6 +1,6 @@
-"""Measures a parent with a million children, and many parents that wait.
+"""Measures a parent with a million children, many parents that wait, and a long chain.
 
-    python -m bench.children [--children N] [--parents N]
+    python -m bench.children [--children N] [--parents N] [--links N] [--only-chain]
 
 Each case runs on a new node. One worker runs the parent, which spawns typed tasks, waits and adds up their results.
 Another worker runs the children. Their queue is paused until all exist, so that creating them is no part of the drain.
@@ -14,6 +14,7 @@ Output fields:
 * rate_ratio: the rate of `family` divided by that of `plain`.
 * idle_percent, waiting_percent: the node's CPU use in percent of one core, when it is empty and with the waiting
   parents. Half of them wait for a child that is due in a month, and half for a signal, with a timeout of a month.
+* chain: a parent that spawns one child, waits and reads its result, `links` times. `entries` counts Raft log entries.
 """
 
 import argparse
@@ -27,7 +28,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.idle import LATER_MS, WARM_UP_S, idle_percent
-from bench.support.family_tasks import PARENTS, PARTS, parent, part, take_rate
+from bench.support.family_tasks import PARENTS, PARTS, chain, parent, part, take_rate
 from bench.support.fill import QUEUE, Registry, copy_store_to_nodes, profile
 from bench.support.machine import describe_run
 from bench.support.memory import PeakWatch
@@ -41,7 +42,13 @@ from raftsched.v1.child_pb2 import WAIT_OUTCOME_SUSPEND
 from tests.cluster.harness import Cluster
 from tests.waiting import until
 
-AIMS = {"longest_step_ms": 250, "parent_growth_mib": 10, "rate_ratio": 0.7, "waiting_extra_percent": 0.5}
+AIMS = {
+    "longest_step_ms": 250,
+    "parent_growth_mib": 10,
+    "rate_ratio": 0.7,
+    "waiting_extra_percent": 0.5,
+    "entries_per_link": 20,
+}
 WARM_UP_JOBS = 5_000
 PARENTS_AT_ONCE = 1_000
 DEADLINE_S = 900.0
@@ -99,6 +106,27 @@ def measure_drain(directory: Path, count: int, *, has_parent: bool) -> dict[str,
     return figures | {"longest_step_ms": float((directory / "steps").read_text().split()[-1])}
 
 
+def measure_chain(directory: Path, links: int) -> dict[str, float]:
+    with node(directory) as (cluster, client):
+        cluster.start_worker(PARENTS, f"--queue={PARENTS}", f"--queue={PARTS}")
+
+        def run(length: int) -> None:
+            (job,) = client.create_many([chain.prepare(length).spec])
+            assert int(client.wait_result(job, DEADLINE_S)) == length
+
+        # This run waits for the worker's start and its imports.
+        run(1)
+        first_index, began_s = client.status().applied_index, time.monotonic()
+        run(links)
+        total_s, entries = time.monotonic() - began_s, client.status().applied_index - first_index
+    return {
+        "links": links,
+        "entries": entries,
+        "entries_per_link": round(entries / links, 1),
+        "total_s": round(total_s, 1),
+    }
+
+
 def add_waiting(registry: Registry, session: int, count: int) -> None:
     """Creates and leases parents, and suspends them with the commands that their worker would cause."""
     now_ms, profiles = registry.now_ms, [profile("noop")]
@@ -142,11 +170,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--children", type=int, default=1_000_000, help="children of the one parent (1,000,000)")
     parser.add_argument("--parents", type=int, default=100_000, help="waiting parents (100,000)")
+    parser.add_argument("--links", type=int, default=1_000, help="links of the chain (1,000)")
+    parser.add_argument("--only-chain", action="store_true", help="only measure and print the chain")
     parser.add_argument("--seconds", type=float, default=10.0, help="how long to measure an idle node (10)")
     parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
     parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-children-", dir=arguments.data) as directory:
+        chained = measure_chain(Path(directory, "chain"), arguments.links)
+        is_linear = chained["entries_per_link"] <= AIMS["entries_per_link"]
+        if arguments.only_chain:
+            print(json.dumps({"chain": chained}, indent=2))
+            return 0 if is_linear else 1
         plain = measure_drain(Path(directory, "plain"), arguments.children, has_parent=False)
         family = measure_drain(Path(directory, "family"), arguments.children, has_parent=True)
         print(json.dumps({"plain": plain, "family": family}), file=sys.stderr, flush=True)
@@ -163,8 +198,10 @@ def main() -> int:
         "parents": arguments.parents,
         "idle_percent": idle,
         "waiting_percent": waiting,
+        "chain": chained,
         "aims": AIMS,
         "aims_met": all(family[name] <= AIMS[name] for name in ("longest_step_ms", "parent_growth_mib"))
+        and is_linear
         and ratio >= AIMS["rate_ratio"]
         and waiting - idle <= AIMS["waiting_extra_percent"],
     }

@@ -41,9 +41,19 @@ def take_rate(count: int) -> float:
     return count / (_runs.last_s - _runs.first_s)
 
 
-@app.task(queue=PARENTS, run_timeout=3_600)
+@app.task(queue=PARENTS, run_timeout=3_600, strict=True)
 def parent(count: int) -> int:
     ctx = current_context()
     parts = ctx.spawn(part.prepare(number) for number in range(count))
     ctx.wait()
     return sum(parts.results())
+
+
+@app.task(queue=PARENTS, strict=True)
+def chain(links: int) -> int:
+    ctx, total = current_context(), 0
+    for position in range(links):
+        link = ctx.spawn([part.prepare(total + 1)], key=f"link-{position}")
+        ctx.wait()
+        (total,) = link.results()
+    return total
