@@ -1,5 +1,6 @@
 /** One running handler, as the handler thread sees it. */
 
+import { setMaxListeners } from "node:events";
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { ExecutionStopped, Shutdown, type StopReason } from "../failures.js";
 import { Flow } from "../flow/flow.js";
@@ -64,8 +65,11 @@ export class Attempt implements AttemptState {
   }
 
   openFlow(): Flow {
+    if (this.flow) return this.flow;
+    // Each concurrent step listens to the signal, and Node.js 20 warns of a leak beyond ten listeners.
+    setMaxListeners(0, this.signal);
     const { backend, handlers } = this.owner;
-    this.flow ??= new Flow({
+    this.flow = new Flow({
       execution: this.execution,
       cluster: backend,
       strict: !!handlers.byName.get(this.execution.job.handler)?.strict,
