@@ -1,6 +1,6 @@
 """`Children`, the handle through which a parent reads and cancels the jobs of one spawn (see `Context.spawn`)."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing
 from typing import Any, Generic, TypeVar
 
@@ -11,6 +11,7 @@ from raftsched.client.flows.run import Run, refuse_in_step
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks
+from raftsched.client.notes import Notes
 from raftsched.client.values import Child
 from raftsched.v1 import child_pb2, job_pb2
 
@@ -24,16 +25,29 @@ _decode_untyped = decoder_of(object)
 class Children(Generic[R_co]):
     """The children of one spawn. `len` gives their number. An async handler uses the methods that end in `_async`."""
 
-    def __init__(self, run: Run, entry: child_pb2.JournalEntry) -> None:
-        self._run = run
-        self._calls = run.calls
-        self._blocking = BlockingCalls(run.calls)
-        self._execution_id: int = run.lease["execution_id"]
-        self._spawn = entry.spawn
-        self._count = entry.children.total
-        self._cancel_call = Identity(CANCEL, entry.name)
+    def __init__(
+        self,
+        calls: Calls,
+        notes: Notes,
+        *,
+        execution_id: int,
+        token: int,
+        spawn: int,
+        count: int,
+        _run: Run | None = None,
+        _key: str = "",
+        _results: Sequence[child_pb2.Child] = (),
+    ) -> None:
+        # The parameters without an underscore are those of release 0.4.0, and suffice for a lease without a journal.
+        self._run = _run or Run(calls, notes, execution_id=execution_id, token=token)
+        self._calls = calls
+        self._blocking = BlockingCalls(calls)
+        self._execution_id = execution_id
+        self._spawn = spawn
+        self._count = count
+        self._cancel_call = Identity(CANCEL, _key)
         # All the children, if the journal has them. They have then succeeded.
-        self._succeeded = entry.results if len(entry.results) == self._count else None
+        self._succeeded = _results if len(_results) == count else None
 
     def __len__(self) -> int:
         return self._count

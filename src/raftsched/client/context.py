@@ -321,7 +321,15 @@ class Context:
         return self.family or vars(self).setdefault(
             "family",
             Family(
-                Run(self._block, self._index, self.open_notes()),
+                Run(
+                    self._calls,
+                    self.open_notes(),
+                    execution_id=self.execution_id,
+                    token=self.token,
+                    has_journal=self._block.batch.has_journals,
+                    is_strict=self._block.is_strict(self._index),
+                ),
+                self._block,
                 namespace=self.namespace,
                 idempotency_key=self.idempotency_key,
                 stopped=partial(_stop_of, weakref.ref(self)),

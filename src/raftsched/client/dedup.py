@@ -135,6 +135,7 @@ class Dedup:
         execution_id: int,
         token: int,
         keep: timedelta | float | None,
+        keep_while_unfinished: bool = False,
     ) -> None:
         self.key = key
         # True if an earlier attempt has completed the key. The work is then already done, and `result` holds its
@@ -147,6 +148,7 @@ class Dedup:
         self._execution_id = execution_id
         self._token = token
         self._keep = keep
+        self._keep_while_unfinished = keep_while_unfinished
 
     async def __aenter__(self) -> Self:
         return self._entered(await self._claim())
@@ -188,6 +190,7 @@ class Dedup:
             execution_id=self._execution_id,
             token=self._token,
             keep=self._keep,
+            keep_while_unfinished=self._keep_while_unfinished,
         )
         return await self._calls.ask(claim)
 

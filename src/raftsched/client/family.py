@@ -16,6 +16,7 @@ from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import build, counted_from, set_duration
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.values import JobSpec
@@ -35,10 +36,16 @@ class Family:
     """
 
     def __init__(
-        self, run: Run, *, namespace: str, idempotency_key: str, stopped: Callable[[], Exception | None]
+        self,
+        run: Run,
+        block: LeaseBlock,
+        *,
+        namespace: str,
+        idempotency_key: str,
+        stopped: Callable[[], Exception | None],
     ) -> None:
         self.run = run
-        self.steps = Steps(run, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
+        self.steps = Steps(run, block, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
         self._namespace = namespace
         self._uploads = itertools.count(1)
         # The spawns by number, and the highest number. They change under `run.lock`.
@@ -72,10 +79,20 @@ class Family:
                             response = await run.ask(calls, request)
                         offset += len(page.jobs)
                 run.recorded(call)
-                entry = JournalEntry(name=key, spawn=response.spawn)
+                entry = JournalEntry(spawn=response.spawn)
                 entry.children.total = response.count
+            children: Children[Any] = Children(
+                run.calls,
+                run.notes,
+                **run.lease,
+                spawn=entry.spawn,
+                count=entry.children.total,
+                _run=run,
+                _key=probe.key,
+                _results=entry.results,
+            )
             with run.lock:
-                children = self._spawns[entry.spawn] = Children[Any](run, entry)
+                self._spawns[entry.spawn] = children
                 self._through_spawn = max(self._through_spawn, entry.spawn)
         return children
 

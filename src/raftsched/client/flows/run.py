@@ -32,7 +32,6 @@ from raftsched.client.errors import (
 from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
-from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.notes import Notes
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -74,19 +73,27 @@ class Run:
     would abandon the other operation halfway.
     """
 
-    def __init__(self, block: LeaseBlock, index: int, notes: Notes) -> None:
-        self.block = block
-        self.calls = block.require_calls()
-        self.lease: dict[str, Any] = {"execution_id": block.ids[index], "token": block.token}
-        self.has_journal = block.batch.has_journals
-        self.is_strict = block.is_strict(index)
+    def __init__(
+        self,
+        calls: Calls,
+        notes: Notes,
+        *,
+        execution_id: int,
+        token: int,
+        has_journal: bool = False,
+        is_strict: bool = False,
+    ) -> None:
+        self.calls = calls
+        self.notes = notes
+        self.lease: dict[str, Any] = {"execution_id": execution_id, "token": token}
+        self.has_journal = has_journal
+        self.is_strict = is_strict
         self.failures = Failures(is_strict=self.is_strict)
         # Whether the handler has declared that it ends early.
         self.ends_early = False
         # The outcome that `end` has fixed, and the exception that the handler gets for it.
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
-        self._notes = notes
         self._has_warned = False
         self._has_concluded = False
         # Guards the fields below.
@@ -124,7 +131,7 @@ class Run:
         self.end(Snooze(delay_s, reason), Suspended(reason))
 
     def suspend(self, wait: str) -> NoReturn:
-        self._notes.set_wait(wait)
+        self.notes.set_wait(wait)
         self.end(Suspended(wait))
 
     def require_journal(self, feature: str) -> None:
@@ -219,8 +226,8 @@ class Run:
 
     def progressed(self) -> None:
         """Follows the cluster, which resets the attempts at a new spawn, wait or cancel, and at a step's success."""
-        if self.has_journal and not self._has_warned and not self._notes.has_reset_attempts:
-            self._notes.reset_attempts()
+        if self.has_journal and not self._has_warned and not self.notes.has_reset_attempts:
+            self.notes.reset_attempts()
 
     async def ask(self, calls: Calls, request: Message) -> Any:
         """Sends a request. A refusal fails the execution permanently, and any other error ends the run (J4)."""

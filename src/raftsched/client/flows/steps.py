@@ -17,6 +17,7 @@ from raftsched.client.flows.step_errors import INTERRUPTED, rebuilt_error, store
 from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
+from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import reject_unevaluated
 from raftsched.client.outcomes import Snooze
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -31,9 +32,16 @@ class Steps:
     """The steps of one run. `stopped` returns the error for a handler that the worker has stopped, or else None."""
 
     def __init__(
-        self, run: Run, *, namespace: str, idempotency_key: str, stopped: Callable[[], Exception | None]
+        self,
+        run: Run,
+        block: LeaseBlock,
+        *,
+        namespace: str,
+        idempotency_key: str,
+        stopped: Callable[[], Exception | None],
     ) -> None:
         self.run = run
+        self.block = block
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
@@ -97,7 +105,7 @@ class _Step:
     async def _claim(self) -> dedup_pb2.ClaimResponse:
         run = self._run
         self._refuse_after_stop()
-        if run.block.draining and not self._is_nested:
+        if self._steps.block.draining and not self._is_nested:
             await run.wait_for(self._calls, lambda operation: operation.has_begun)
             run.snooze(0, f"the worker is stopping, and leaves {self._identity} to another worker")
         self._operation.has_begun = True
