@@ -2,7 +2,7 @@
 
 import asyncio
 
-from raftsched.client import Context, JobSpec, RetryPolicy, Worker
+from raftsched.client import Context, JobSpec, PermanentError, RetryPolicy, Worker
 
 # The worker's command line replaces this placeholder address.
 app = Worker(["127.0.0.1:1"])
@@ -61,3 +61,24 @@ async def fulfil(context: Context) -> None:
 @app.handler("orders.approve")
 async def approve(context: Context) -> object:
     return await context.wait_async(signal="approved", timeout=3600)
+
+
+@app.handler("orders.checkout", strict=True)
+def checkout(context: Context) -> None:
+    """Handles the failures of a step and of a child, and waits for two signals. The signal "cancelled" fails it."""
+
+    def charge() -> None:
+        raise ConnectionError("<b>card</b> \x1b[31mdeclined")
+
+    for item in range(context.json()["items"]):
+        context.step(f"reserve-{item}", str, item)
+    try:
+        context.step("charge", charge)
+    except ConnectionError:
+        context.step("<i>invoice</i>", lambda: {"number": 2**63 + 1, "lines": [*range(100)]})
+    broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))
+    context.spawn([*(JobSpec("mail.send", payload={"parcel": one}) for one in range(8)), broken], key="parcels")
+    context.wait(allow_failures=True)
+    context.spawn([JobSpec("orders.approve")], key="approval")
+    if context.wait_any("paid", "cancelled", timeout=3600)[0] == "cancelled":
+        raise PermanentError("the order was cancelled")

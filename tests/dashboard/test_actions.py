@@ -379,7 +379,8 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
     visitor.fill("Value", f'{{"order": {LARGE}}}')
     visitor.confirm("Send")
     visitor.main.get_by_role("link", name=f"Child of job {parent}").click()
-    visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Children"))
+    visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Journal"))
+    visitor.sees("may have lost or repeated work")
     _, failed, approved = shop.get(f"executions/{run}/children?with_results=true")["items"]
     assert approved["result"] == {"order": LARGE}
     shop.call("POST", "dead-letter:discard", execution_ids=[failed["execution_id"]])

@@ -103,7 +103,8 @@ function encode(endpoint, request) {
 }
 
 /**
- * Parses a response body. Numbers in a payload or result keep their exact digits, which JavaScript would round.
+ * Parses a response body. Numbers in a payload, a result or a journal's value keep their exact digits, which JavaScript
+ * would round.
  * @param {string} text
  */
 function decode(text) {
@@ -113,6 +114,12 @@ function decode(text) {
   const exact = (_, value, context) => (typeof value === "number" ? raw(context?.source) : value);
   for (const name of ["payload", "result"]) {
     if (raw && parsed[name]) parsed[name] = JSON.parse(text, exact)[name];
+  }
+  // Of all lists, only those of children and of journal entries have encoded values.
+  if (raw && parsed.items?.[0]?.encoding !== undefined) {
+    for (const [at, { value, result }] of JSON.parse(text, exact).items.entries()) {
+      Object.assign(parsed.items[at], { value, result });
+    }
   }
   return parsed;
 }

@@ -35,7 +35,7 @@ export function timeline(rows) {
       "li",
       { key, class: tone, "aria-level": depth + 1 },
       h(
-        "div.label",
+        "div.label.row",
         { style: { marginLeft: `${Math.min(depth, MAX_INDENTS) * INDENT_REM}rem` } },
         branch &&
           h(
@@ -43,7 +43,7 @@ export function timeline(rows) {
             { type: "button", "aria-label": branch.label, "aria-expanded": branch.isOpen, onclick: branch.toggle },
             icon("chevron"),
           ),
-        h("div.row", {}, title),
+        title,
         detail,
       ),
       !!start &&

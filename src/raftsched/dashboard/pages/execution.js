@@ -66,7 +66,7 @@ function details(run) {
     facts({
       "Scheduled for": at(run.scheduled_for),
       Fired: at(run.fire_time),
-      Ended: run.end_time && at(run.end_time),
+      Ended: hasEnded(run) && run.end_time && at(run.end_time),
       [run.waiting ? "Wait times out" : "Next attempt"]: run.retry_time && at(run.retry_time),
       "Started by": words(run.cause ?? ""),
       Handler: link(run.handler, "runs", { handler: run.handler }),

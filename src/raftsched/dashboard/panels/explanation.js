@@ -5,6 +5,7 @@ import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { route } from "../lib/route.js";
 import { userZone } from "../lib/time.js";
+import { visible } from "../ui/data.js";
 import { notice, prose } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { executionLink, jobLink } from "../ui/names.js";
@@ -51,7 +52,7 @@ function explanation(reading) {
       h(
         "div.stack.tight.explanation",
         {},
-        [main, ...problems].map((fact) => notice(toneOf(fact), prose(fact.summary), advice(fact))),
+        [main, ...problems].map((fact) => notice(toneOf(fact), prose(visible(fact.summary)), advice(fact))),
       )
     );
   });
@@ -70,5 +71,5 @@ function advice({ reason, remedy, execution_id, blocking_job_ids, blocking_execu
     (id) => id && route().path !== `runs/${id}`,
   );
   const links = [...runs.map(executionLink), ...blocking_job_ids.map((job_id) => jobLink({ job_id }))];
-  return [reason !== "NOT_DUE" && prose(remedy), links.map((one, at) => [at ? ", " : " ", one])];
+  return [reason !== "NOT_DUE" && prose(visible(remedy)), links.map((one, at) => [at ? ", " : " ", one])];
 }

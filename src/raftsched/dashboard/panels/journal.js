@@ -68,7 +68,7 @@ function pager(start, total) {
   return h(
     "nav.row.links",
     { "aria-label": "Pages of the journal" },
-    h("span.muted", {}, `Entries ${count(start)} to ${count(end - 1)} of ${count(total)}`),
+    h("span.muted", {}, `${end - start} of ${count(total)} entries`),
     start > 0 && [to("First", 0), to("Earlier", Math.max(0, start - ENTRIES_SHOWN))],
     end < total && [to("Later", end), to("Newest")],
   );
@@ -206,10 +206,11 @@ const loadedRows = ({ data, problem }, above, show) =>
 /** @param {Row} above @param {import("../lib/dom.js").Child} text @returns {Row[]} */
 const note = ({ key, depth }, text) => [{ key: `${key} note`, depth: depth + 1, title: h("span.detail", {}, text) }];
 
-/** @param {object} owner @param {"value" | "result"} name */
+/** @param {{encoding: string | null}} owner @param {"value" | "result"} name */
 function valueLine(owner, name) {
   const data = dataOf(owner, name);
-  if (!data) return undefined;
+  // The API sends the JSON value null, the result of most steps, as text.
+  if (!data || (data.text === "null" && owner.encoding !== "TEXT")) return undefined;
   const text = data.form === "Base64" ? `Base64: ${data.text}` : data.text;
   const line = text.replace(/\n */g, " ");
   return folded(line, text, data.form === "Text" && line !== text);

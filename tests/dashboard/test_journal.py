@@ -1,0 +1,43 @@
+"""The journal on an execution's page."""
+
+import re
+
+from playwright.sync_api import expect
+
+from tests.dashboard.shop import Shop
+from tests.dashboard.visitor import Visitor
+from tests.waiting import until
+
+
+def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, "orders.checkout", payload={"items": 36})
+    run = shop.run_of(job, "SNOOZED")
+    visitor.open(shop.url, f"runs/{run}")
+    journal = visitor.card("Journal")
+    rows = journal.get_by_role("listitem")
+    for title, *texts in (
+        ("Wait for “paid” or “cancelled”", "Waiting", "Times out"),
+        ("Step charge", "Handled", r"<b>card</b> \x1b[31mdeclined"),
+        ("Step <i>invoice</i>", str(2**63 + 1)),
+        ("Spawn parcels", "9 of 9 ended; 1 failed"),
+        ("warehouse.step", "Dead letter", "Handled", "column weight is missing"),
+    ):
+        visitor.sees(*texts, within=rows.filter(has_text=title))
+    journal.get_by_role("button", name=re.compile("Journal of job")).click()
+    visitor.sees("Wait for “approved”", "And 3 more", "22 of 42 entries", within=journal)
+    visitor.check_accessibility()
+    visitor.press("Children of entry 38")
+    expect(journal).not_to_contain_text("mail.send")
+    journal.get_by_role("link", name="Earlier").click()
+    visitor.sees("Step reserve-0", within=rows.first)
+
+    visitor.press("Send signal")
+    visitor.dialog.get_by_label("Signal").select_option("cancelled")
+    visitor.confirm("Send")
+    visitor.press("Replay afresh")
+    visitor.confirm("Yes, replay")
+    replay = shop.get(f"executions/{run}")["replayed_as"]
+    until(lambda: shop.get(f"executions/{replay}")["status"] == "DEAD_LETTER", "the replay has failed too")
+    old, new = (shop.get(f"executions/{one}/children?failed_only=true")["items"][0] for one in (run, replay))
+    assert old["job_id"] != new["job_id"]
+    shop.call("POST", "dead-letter:discard", execution_ids=[replay, old["execution_id"], new["execution_id"]])
