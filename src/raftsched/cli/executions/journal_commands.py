@@ -14,8 +14,19 @@ from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import counts_text, family_facts
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import cell, duration_ms, local_time, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.output import (
+    cell,
+    console,
+    duration_ms,
+    escape_controls,
+    local_time,
+    print_facts,
+    print_json,
+    print_table,
+    shortened,
+)
 from raftsched.cli.printing.responses import print_response
+from raftsched.cli.printing.tables import table_lines
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import (
     Execution,
@@ -30,7 +41,10 @@ from raftsched.model.failure_groups import main_line
 from raftsched.model.phrases import listed, rough_duration
 
 _Command = Callable[..., None]
+_COLUMNS = ("entry", "outcome", "timeline", "took")
 _BAR_WIDTH = 16
+# With less room than this, details go below their rows.
+_MIN_DETAILS_WIDTH = 30
 _ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
@@ -70,7 +84,8 @@ def execution_journal(connection: Connection, execution_id: int, **options: Any)
     it; a replay does not repeat it then.
 
     Each spawn is followed by a sample of its children that prefers the failed and unfinished ones, and each child by
-    its own newest entries. `raftsched execution tree` lists all children.
+    its own newest entries. `raftsched execution tree` lists all children. A terminal shows the beginning of a long
+    value, while a pipe and --json get all of it.
 
     \b
     Examples:
@@ -126,8 +141,8 @@ def _print_journal(
     print_facts([*_facts(found), ("timeline", f"{local_time(times[0])} to {local_time(times[-1])}" if times else None)])
     click.echo()
     print_table(
-        ("entry", "outcome", "timeline", "took", "details"),
-        (_cells(row, times) for row in rows),
+        (*_COLUMNS, "details"),
+        _table(rows, times),
         empty="no entries" + (f"; see `raftsched execution tree {found.id}`" if found.children and not total else ""),
     )
     if len(entries) < total:
@@ -208,10 +223,18 @@ def _json(value: Any) -> str:
     return repr(value) if isinstance(value, bytes) else json.dumps(value, ensure_ascii=False)
 
 
-def _cells(row: _Row, times: list[datetime]) -> tuple[Any, ...]:
+def _table(rows: list[_Row], times: list[datetime]) -> list[tuple[Text | str, ...]]:
+    """Returns the cells of all rows, with the details truncated to the rest of a terminal's width."""
+    cells = [[*map(cell, _cells(row, times))] for row in rows]
+    room = console().width - max(line.cell_len for line in table_lines(_COLUMNS, cells)) - len("  ")
+    width = room if room >= _MIN_DETAILS_WIDTH else console().width
+    return [(*first, shortened(escape_controls(row.detail), width)) for first, row in zip(cells, rows, strict=True)]
+
+
+def _cells(row: _Row, times: list[datetime]) -> tuple[Text | str, ...]:
     bar = _bar(row.start, row.end or row.start, times[0], times[-1]) if row.start else ""
     took = _rounded(row.end - row.start) if row.start and row.end else ""
-    return "  " * row.depth + shortened(row.label, 40), row.outcome, bar, took, shortened(row.detail)
+    return "  " * row.depth + shortened(row.label, 40), row.outcome, bar, took
 
 
 def _bar(start: datetime, end: datetime, first: datetime, last: datetime) -> Text:
