@@ -32,7 +32,7 @@ METHODS = {
 RANKS = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMIN)
 # The minimum role for each call as the manual states it, by a pattern on the call's name. The first match applies.
 LEAST_ROLES = (
-    (r"SpawnChildren|CheckWait|CancelChildren", 3),
+    (r"SpawnChildren|CheckWait|CancelChildren|AmendJournal", 3),
     (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
@@ -41,7 +41,7 @@ LEAST_ROLES = (
     (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
-OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Children|CheckWait"
+OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait"
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
@@ -74,7 +74,7 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "namespace": namespace,
         "id": ids.get(kind),
         "job_id": ids.get("job"),
-        "execution_id": ids.get("execution") if re.fullmatch(r"GetResult|.*Children|CheckWait", name) else None,
+        "execution_id": ids.get("execution") if re.fullmatch(r"GetResult|.*(Children|Journal|Wait)", name) else None,
         "execution_ids": [ids.get("execution", 0)],
         "filter": {"namespace": namespace} if namespace else None,
         "job": {"id": ids.get("job"), "priority": 3} if name == "UpdateJob" else job,

@@ -141,12 +141,14 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
     assert (found.caller.name, found.mode) == ("t1", AccessMode.ENFORCE)
     assert (found.grant.role, found.grant.namespace, found.grant.queues) == (Role.WORKER, "shop", ("mail",))
     assert found.calls == (
+        "AmendJournal",
         "BulkChangeKeys",
         "CancelChildren",
         "CheckWait",
         "Claim",
         "Complete",
         "Connect",
+        "GetJournal",
         "GetResult",
         "ListChildren",
         "SpawnChildren",

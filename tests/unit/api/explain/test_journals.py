@@ -1,0 +1,62 @@
+"""What `why` says about journals, and whether a replay then does what it said."""
+
+
+import pytest
+
+from raftsched.testing import LocalCluster
+from tests.unit.cli import flows
+from tests.unit.cli.flows import cli, lenient, repeated_by_replay, run, why
+
+cluster = flows.cluster
+
+
+def test_a_success_keeps_its_warning(cluster: LocalCluster) -> None:
+    run(cluster, "leave, spawn a, join", lenient)
+    warning = cli.document("execution", "get", "1")["journal"]["warning"]
+    assert "s1" in warning
+    why("SUCCEEDED JOURNAL_WARNING")
+    for command in ("why", "why --execution", "execution get", "execution journal"):
+        assert warning in cli.text(*command.split(), "1")
+
+
+def test_a_mismatch_is_explained(cluster: LocalCluster) -> None:
+    run(cluster, "leave, spawn a, join")
+    remedy = why("FAILED", "s1")
+    assert all(word in remedy for word in ("roll its code back", "patched", "--afresh"))
+
+
+@pytest.mark.parametrize(
+    ("actions", "reasons"),
+    [("poll, await done", "WAITS_FOR_SIGNAL SIGNAL_TOO_LATE"), ("poll, await paid", "SUCCEEDED")],
+)
+def test_a_signal_is_late_unless_a_later_wait_gets_it(cluster: LocalCluster, actions: str, reasons: str) -> None:
+    run(cluster, actions)
+    why("WAITS_FOR_SIGNAL")
+    cli.text("job", "signal", "1", "paid")
+    cluster.run_until_idle()
+    why(reasons)
+
+
+@pytest.mark.parametrize(
+    ("actions", "advice", "repeated"),
+    [
+        ("step a, raise", "continues the journal", []),
+        ("spawn a fail, join", "also replays their dead letters", ["fail"]),
+        ("spawn fail, catch, step b, raise", "stay failed", []),
+        ("spawn wait, cancel, raise", "stay failed", []),
+        ("step a, lose, step b", '"large" has taken effect', ["b"]),
+        ("step a, await paid", "with a new timeout", []),
+    ],
+)
+def test_a_replay_does_what_why_says(cluster: LocalCluster, actions: str, advice: str, repeated: list[str]) -> None:
+    run(cluster, actions)
+    cluster.advance(61)
+    assert advice in why("FAILED")
+    assert repeated_by_replay(cluster, "1") == repeated
+
+
+def test_why_says_that_a_new_payload_starts_afresh(cluster: LocalCluster) -> None:
+    run(cluster, "step a, raise")
+    cli.text("job", "update", "1", "--payload", '{"actions": ["step a"]}')
+    assert "starts afresh" in why("FAILED")
+    assert repeated_by_replay(cluster, "1") == ["a"]

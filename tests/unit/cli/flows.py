@@ -1,0 +1,83 @@
+"""A handler whose payload lists its steps, spawns and waits, and helpers that run and explain it."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from raftsched.client import ChildFailed, PermanentError, SyncClient, WaitTimeout, Worker, current_context
+from raftsched.testing import LocalCluster
+from tests.unit.api.explain.support import checked
+from tests.unit.cli.conftest import CommandLine
+
+# A LocalCluster serves every client of this process, whatever its address.
+ADDRESS = "127.0.0.1:1"
+app, cli = Worker([ADDRESS]), CommandLine(ADDRESS)
+effects: list[str] = []
+
+
+@app.task(name="part")
+def part(action: str) -> str:
+    effects.append(action)
+    if action == "fail":
+        raise PermanentError("[red]no\x1b[2J mailbox")
+    return current_context().wait(signal="packed") if action == "wait" else action
+
+
+def act(actions: list[str]) -> None:
+    context = current_context()
+    for number, action in enumerate(actions):
+        match action.split():
+            case ["step", name]:
+                with suppress(PermanentError):
+                    context.step(name, part, name)
+            case ["spawn", *names]:
+                parts = context.spawn([part.prepare(name) for name in names], key=f"s{number}")
+            case ["cancel"]:
+                parts.cancel()
+            case ["join"]:
+                context.wait()
+            case ["catch"]:
+                with suppress(ChildFailed):
+                    context.wait()
+            case ["poll"]:
+                with suppress(WaitTimeout):
+                    context.wait(signal="paid", timeout=0)
+            case ["await", *names]:
+                context.wait_any(*names, timeout=60)
+            case ["lose"]:
+                context.step("large", lambda: "x" * 100_000)
+            case ["leave"] if effects:
+                return
+            case ["raise"]:
+                raise PermanentError("gave up")
+
+
+strict, lenient = app.task(name="strict", strict=True)(act), app.task(name="lenient")(act)
+
+
+@pytest.fixture
+def cluster() -> Iterator[LocalCluster]:
+    effects.clear()
+    with LocalCluster(app, raise_errors=False) as cluster:
+        yield cluster
+
+
+def run(cluster: LocalCluster, actions: str, task: Any = strict) -> None:
+    task.using(job_name="flow").send(actions.split(", "))
+    cluster.run_until_idle()
+
+
+def why(reasons: str, *words: str, job: int = 1) -> str:
+    """Checks the job's explanation, and returns its remedy and command."""
+    with SyncClient([ADDRESS]) as client:
+        found = checked(client.explain(job), reasons, *words)
+    return f"{found.remedy} {found.command}"
+
+
+def repeated_by_replay(cluster: LocalCluster, *options: str) -> list[str]:
+    effects.clear()
+    cli.text("dead-letter", "replay", *options)
+    cluster.run_until_idle()
+    return sorted(effects)
