@@ -1,6 +1,5 @@
 """What `why` says about journals, and whether a replay then does what it said."""
 
-
 import pytest
 
 from raftsched.testing import LocalCluster
