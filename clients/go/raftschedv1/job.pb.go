@@ -2934,6 +2934,7 @@ type GetJobRequest struct {
 	//
 	//	*GetJobRequest_Id
 	//	*GetJobRequest_Name
+	//	*GetJobRequest_CreatedBy
 	Key           isGetJobRequest_Key `protobuf_oneof:"key"`
 	Read          *ReadOptions        `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2995,6 +2996,15 @@ func (x *GetJobRequest) GetName() *JobName {
 	return nil
 }
 
+func (x *GetJobRequest) GetCreatedBy() *CreateRequestId {
+	if x != nil {
+		if x, ok := x.Key.(*GetJobRequest_CreatedBy); ok {
+			return x.CreatedBy
+		}
+	}
+	return nil
+}
+
 func (x *GetJobRequest) GetRead() *ReadOptions {
 	if x != nil {
 		return x.Read
@@ -3014,9 +3024,70 @@ type GetJobRequest_Name struct {
 	Name *JobName `protobuf:"bytes,2,opt,name=name,proto3,oneof"`
 }
 
+type GetJobRequest_CreatedBy struct {
+	// The job that a create has returned, or its first job. Since 0.5.0.
+	CreatedBy *CreateRequestId `protobuf:"bytes,4,opt,name=created_by,json=createdBy,proto3,oneof"`
+}
+
 func (*GetJobRequest_Id) isGetJobRequest_Key() {}
 
 func (*GetJobRequest_Name) isGetJobRequest_Key() {}
+
+func (*GetJobRequest_CreatedBy) isGetJobRequest_Key() {}
+
+// Identifies a create, for as long as the cluster remembers its request id.
+type CreateRequestId struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "default" when empty.
+	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	RequestId     string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateRequestId) Reset() {
+	*x = CreateRequestId{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateRequestId) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateRequestId) ProtoMessage() {}
+
+func (x *CreateRequestId) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateRequestId.ProtoReflect.Descriptor instead.
+func (*CreateRequestId) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *CreateRequestId) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CreateRequestId) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
 
 // A name refers to the newest job or workflow that took it. A request that is repeated with its request_id never
 // affects a successor that has taken the name since. A change by name with a request_id needs cluster level 2.
@@ -3030,7 +3101,7 @@ type JobName struct {
 
 func (x *JobName) Reset() {
 	*x = JobName{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3113,7 @@ func (x *JobName) String() string {
 func (*JobName) ProtoMessage() {}
 
 func (x *JobName) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3126,7 @@ func (x *JobName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobName.ProtoReflect.Descriptor instead.
 func (*JobName) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *JobName) GetNamespace() string {
@@ -3083,7 +3154,7 @@ type GetJobResponse struct {
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3166,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3179,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetJobResponse) GetJob() *Job {
@@ -3141,7 +3212,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3153,7 +3224,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3166,7 +3237,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListJobsRequest) GetFilter() *JobFilter {
@@ -3223,7 +3294,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3235,7 +3306,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3248,7 +3319,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SearchProgress) GetFraction() float64 {
@@ -3285,7 +3356,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3368,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3381,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JobFilter) GetNamespace() string {
@@ -3396,7 +3467,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3408,7 +3479,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3492,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -3465,7 +3536,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3548,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3561,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelJobRequest) GetId() uint64 {
@@ -3524,7 +3595,7 @@ type CancelJobResponse struct {
 
 func (x *CancelJobResponse) Reset() {
 	*x = CancelJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3536,7 +3607,7 @@ func (x *CancelJobResponse) String() string {
 func (*CancelJobResponse) ProtoMessage() {}
 
 func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3549,7 +3620,7 @@ func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelJobResponse) GetJob() *Job {
@@ -3580,7 +3651,7 @@ type CancelJobsByKeyRequest struct {
 
 func (x *CancelJobsByKeyRequest) Reset() {
 	*x = CancelJobsByKeyRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3592,7 +3663,7 @@ func (x *CancelJobsByKeyRequest) String() string {
 func (*CancelJobsByKeyRequest) ProtoMessage() {}
 
 func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3605,7 +3676,7 @@ func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelJobsByKeyRequest) GetNamespace() string {
@@ -3647,7 +3718,7 @@ type CancelJobsByKeyResponse struct {
 
 func (x *CancelJobsByKeyResponse) Reset() {
 	*x = CancelJobsByKeyResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3730,7 @@ func (x *CancelJobsByKeyResponse) String() string {
 func (*CancelJobsByKeyResponse) ProtoMessage() {}
 
 func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +3743,7 @@ func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelJobsByKeyResponse) GetJobIds() []uint64 {
@@ -3709,7 +3780,7 @@ type UpdateJobRequest struct {
 
 func (x *UpdateJobRequest) Reset() {
 	*x = UpdateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3721,7 +3792,7 @@ func (x *UpdateJobRequest) String() string {
 func (*UpdateJobRequest) ProtoMessage() {}
 
 func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3734,7 +3805,7 @@ func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobRequest.ProtoReflect.Descriptor instead.
 func (*UpdateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateJobRequest) GetJob() *Job {
@@ -3782,7 +3853,7 @@ type UpdateJobResponse struct {
 
 func (x *UpdateJobResponse) Reset() {
 	*x = UpdateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3794,7 +3865,7 @@ func (x *UpdateJobResponse) String() string {
 func (*UpdateJobResponse) ProtoMessage() {}
 
 func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3807,7 +3878,7 @@ func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobResponse.ProtoReflect.Descriptor instead.
 func (*UpdateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateJobResponse) GetJob() *Job {
@@ -3841,7 +3912,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3853,7 +3924,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3866,7 +3937,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PauseJobRequest) GetId() uint64 {
@@ -3907,7 +3978,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +3990,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +4003,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -3962,7 +4033,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4045,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4058,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ResumeJobRequest) GetId() uint64 {
@@ -4021,7 +4092,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4104,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4117,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -4087,7 +4158,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4099,7 +4170,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4112,7 +4183,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TriggerJobRequest) GetId() uint64 {
@@ -4184,7 +4255,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4196,7 +4267,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4209,7 +4280,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() uint64 {
@@ -4254,7 +4325,7 @@ type RescheduleJobRequest struct {
 
 func (x *RescheduleJobRequest) Reset() {
 	*x = RescheduleJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4337,7 @@ func (x *RescheduleJobRequest) String() string {
 func (*RescheduleJobRequest) ProtoMessage() {}
 
 func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4350,7 @@ func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RescheduleJobRequest) GetId() uint64 {
@@ -4320,7 +4391,7 @@ type RescheduleJobResponse struct {
 
 func (x *RescheduleJobResponse) Reset() {
 	*x = RescheduleJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4403,7 @@ func (x *RescheduleJobResponse) String() string {
 func (*RescheduleJobResponse) ProtoMessage() {}
 
 func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4416,7 @@ func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RescheduleJobResponse) GetJob() *Job {
@@ -4375,7 +4446,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4387,7 +4458,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4400,7 +4471,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteJobRequest) GetId() uint64 {
@@ -4439,7 +4510,7 @@ type PreviewScheduleRequest struct {
 
 func (x *PreviewScheduleRequest) Reset() {
 	*x = PreviewScheduleRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4451,7 +4522,7 @@ func (x *PreviewScheduleRequest) String() string {
 func (*PreviewScheduleRequest) ProtoMessage() {}
 
 func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4464,7 +4535,7 @@ func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PreviewScheduleRequest) GetJob() *Job {
@@ -4505,7 +4576,7 @@ type PreviewScheduleResponse struct {
 
 func (x *PreviewScheduleResponse) Reset() {
 	*x = PreviewScheduleResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[45]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4517,7 +4588,7 @@ func (x *PreviewScheduleResponse) String() string {
 func (*PreviewScheduleResponse) ProtoMessage() {}
 
 func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[45]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4530,7 +4601,7 @@ func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PreviewScheduleResponse) GetTicks() []*timestamppb.Timestamp {
@@ -4589,7 +4660,7 @@ type ScheduleMark struct {
 
 func (x *ScheduleMark) Reset() {
 	*x = ScheduleMark{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[46]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4601,7 +4672,7 @@ func (x *ScheduleMark) String() string {
 func (*ScheduleMark) ProtoMessage() {}
 
 func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[46]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4614,7 +4685,7 @@ func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleMark.ProtoReflect.Descriptor instead.
 func (*ScheduleMark) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ScheduleMark) GetKind() ScheduleMarkKind {
@@ -4668,7 +4739,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[47]
+	mi := &file_raftsched_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4680,7 +4751,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[47]
+	mi := &file_raftsched_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4693,7 +4764,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteJobResponse) GetIndex() uint64 {
@@ -4897,12 +4968,18 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\adetails\x18\x03 \x03(\v2\x14.google.protobuf.AnyR\adetails\"N\n" +
 	"\vReadOptions\x12\"\n" +
 	"\flinearizable\x18\x01 \x01(\bR\flinearizable\x12\x1b\n" +
-	"\tmin_index\x18\x02 \x01(\x04R\bminIndex\"\x84\x01\n" +
+	"\tmin_index\x18\x02 \x01(\x04R\bminIndex\"\xc4\x01\n" +
 	"\rGetJobRequest\x12\x10\n" +
 	"\x02id\x18\x01 \x01(\x04H\x00R\x02id\x12+\n" +
-	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameH\x00R\x04name\x12-\n" +
+	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameH\x00R\x04name\x12>\n" +
+	"\n" +
+	"created_by\x18\x04 \x01(\v2\x1d.raftsched.v1.CreateRequestIdH\x00R\tcreatedBy\x12-\n" +
 	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04readB\x05\n" +
-	"\x03key\";\n" +
+	"\x03key\"N\n" +
+	"\x0fCreateRequestId\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\";\n" +
 	"\aJobName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"K\n" +
@@ -5167,7 +5244,7 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_raftsched_v1_job_proto_goTypes = []any{
 	(IfWaiting)(0),                  // 0: raftsched.v1.IfWaiting
 	(IfRunning)(0),                  // 1: raftsched.v1.IfRunning
@@ -5206,88 +5283,89 @@ var file_raftsched_v1_job_proto_goTypes = []any{
 	(*CreateError)(nil),             // 34: raftsched.v1.CreateError
 	(*ReadOptions)(nil),             // 35: raftsched.v1.ReadOptions
 	(*GetJobRequest)(nil),           // 36: raftsched.v1.GetJobRequest
-	(*JobName)(nil),                 // 37: raftsched.v1.JobName
-	(*GetJobResponse)(nil),          // 38: raftsched.v1.GetJobResponse
-	(*ListJobsRequest)(nil),         // 39: raftsched.v1.ListJobsRequest
-	(*SearchProgress)(nil),          // 40: raftsched.v1.SearchProgress
-	(*JobFilter)(nil),               // 41: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),        // 42: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),        // 43: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),       // 44: raftsched.v1.CancelJobResponse
-	(*CancelJobsByKeyRequest)(nil),  // 45: raftsched.v1.CancelJobsByKeyRequest
-	(*CancelJobsByKeyResponse)(nil), // 46: raftsched.v1.CancelJobsByKeyResponse
-	(*UpdateJobRequest)(nil),        // 47: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),       // 48: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),         // 49: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 50: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 51: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 52: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),       // 53: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 54: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),    // 55: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),   // 56: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),        // 57: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),  // 58: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil), // 59: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),            // 60: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),       // 61: raftsched.v1.DeleteJobResponse
-	nil,                             // 62: raftsched.v1.Job.LabelsEntry
-	nil,                             // 63: raftsched.v1.JobFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 65: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 66: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 67: google.protobuf.FieldMask
+	(*CreateRequestId)(nil),         // 37: raftsched.v1.CreateRequestId
+	(*JobName)(nil),                 // 38: raftsched.v1.JobName
+	(*GetJobResponse)(nil),          // 39: raftsched.v1.GetJobResponse
+	(*ListJobsRequest)(nil),         // 40: raftsched.v1.ListJobsRequest
+	(*SearchProgress)(nil),          // 41: raftsched.v1.SearchProgress
+	(*JobFilter)(nil),               // 42: raftsched.v1.JobFilter
+	(*ListJobsResponse)(nil),        // 43: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),        // 44: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),       // 45: raftsched.v1.CancelJobResponse
+	(*CancelJobsByKeyRequest)(nil),  // 46: raftsched.v1.CancelJobsByKeyRequest
+	(*CancelJobsByKeyResponse)(nil), // 47: raftsched.v1.CancelJobsByKeyResponse
+	(*UpdateJobRequest)(nil),        // 48: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),       // 49: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),         // 50: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),        // 51: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),        // 52: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),       // 53: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),       // 54: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),      // 55: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),    // 56: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),   // 57: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),        // 58: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),  // 59: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil), // 60: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),            // 61: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),       // 62: raftsched.v1.DeleteJobResponse
+	nil,                             // 63: raftsched.v1.Job.LabelsEntry
+	nil,                             // 64: raftsched.v1.JobFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 65: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 66: google.protobuf.Duration
+	(*anypb.Any)(nil),               // 67: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),   // 68: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	62,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	64,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	63,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	65,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
 	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
 	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
 	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	65,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	65,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	66,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	66,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
 	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	65,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	65,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	66,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	66,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
 	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
 	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
 	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	65,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	65,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	66,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	66,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
 	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	64,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	64,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	64,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	64,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	65,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	65,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	65,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	65,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
 	2,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	65,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	65,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	66,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	66,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
 	15,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
 	16,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
 	0,   // 27: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 28: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	65,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	66,  // 29: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
 	3,   // 30: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
 	4,   // 31: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	64,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	64,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	65,  // 32: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	65,  // 33: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	18,  // 34: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
 	5,   // 35: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	65,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	64,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	64,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	66,  // 36: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	65,  // 37: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	65,  // 38: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
 	6,   // 39: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	65,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	65,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	66,  // 40: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	66,  // 41: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
 	7,   // 42: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	65,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	65,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	64,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	66,  // 43: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	66,  // 44: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	65,  // 45: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
 	11,  // 46: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	64,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	64,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	65,  // 47: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	65,  // 48: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
 	14,  // 49: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
 	14,  // 50: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
 	14,  // 51: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
@@ -5298,76 +5376,77 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	33,  // 56: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
 	25,  // 57: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
 	34,  // 58: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	66,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	37,  // 60: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	35,  // 61: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 62: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	41,  // 63: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	35,  // 64: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 65: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 66: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	63,  // 67: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 68: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	14,  // 69: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	40,  // 70: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	37,  // 71: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 72: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 73: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	67,  // 74: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	37,  // 75: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 76: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	37,  // 77: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 78: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	37,  // 79: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 80: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	37,  // 81: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	64,  // 82: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	64,  // 83: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	37,  // 84: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 85: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	37,  // 86: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 87: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	64,  // 88: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	64,  // 89: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	60,  // 90: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 91: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	64,  // 92: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	64,  // 93: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	24,  // 94: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 95: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 96: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 97: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 98: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	39,  // 99: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	43,  // 100: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	45,  // 101: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	47,  // 102: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	49,  // 103: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	51,  // 104: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	53,  // 105: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	55,  // 106: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	57,  // 107: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	58,  // 108: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	25,  // 109: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 110: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 111: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 112: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	38,  // 113: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	42,  // 114: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	44,  // 115: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	46,  // 116: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	48,  // 117: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	50,  // 118: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	52,  // 119: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	54,  // 120: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	56,  // 121: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	61,  // 122: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	59,  // 123: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	109, // [109:124] is the sub-list for method output_type
-	94,  // [94:109] is the sub-list for method input_type
-	94,  // [94:94] is the sub-list for extension type_name
-	94,  // [94:94] is the sub-list for extension extendee
-	0,   // [0:94] is the sub-list for field type_name
+	67,  // 59: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	38,  // 60: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	37,  // 61: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
+	35,  // 62: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 63: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	42,  // 64: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 65: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 66: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 67: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	64,  // 68: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 69: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	14,  // 70: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 71: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 72: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 73: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 74: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	68,  // 75: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 76: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 77: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 78: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 79: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 80: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 81: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 82: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	65,  // 83: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	65,  // 84: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 85: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 86: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 87: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 88: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	65,  // 89: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	65,  // 90: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 91: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 92: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	65,  // 93: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	65,  // 94: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	24,  // 95: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 96: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 97: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 98: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 99: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 100: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 101: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 102: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 103: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 104: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 105: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 106: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 107: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 108: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 109: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	25,  // 110: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 111: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 112: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 113: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 114: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 115: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 116: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 117: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 118: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 119: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 120: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 121: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 122: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 123: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 124: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	110, // [110:125] is the sub-list for method output_type
+	95,  // [95:110] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -5391,22 +5470,23 @@ func file_raftsched_v1_job_proto_init() {
 	file_raftsched_v1_job_proto_msgTypes[22].OneofWrappers = []any{
 		(*GetJobRequest_Id)(nil),
 		(*GetJobRequest_Name)(nil),
+		(*GetJobRequest_CreatedBy)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[29].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[31].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[33].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[35].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[37].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[39].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[41].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[43].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[30].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[32].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[34].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[36].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[38].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[40].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[42].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

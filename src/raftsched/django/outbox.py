@@ -3,13 +3,14 @@
 from collections.abc import Collection, Sequence
 
 from django.db import Error, connections
-from django.db.models import BigIntegerField, Count, Min, Q, QuerySet, Value
+from django.db.models import BigIntegerField, Case, Count, Min, Q, QuerySet, Value, When
 from django.db.models.functions import Coalesce
 
 from raftsched.django.application import app
 from raftsched.django.models import OutboxRow
 from raftsched.django.settings import settings
 from raftsched.outbox.relay import Relay
+from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
 from raftsched.outbox.table import Claimed, SetAside
 
 
@@ -40,6 +41,12 @@ def use_autocommit(database: str | None = None) -> None:
         connection.set_autocommit(True)
 
 
+def due_at(time_ms: int) -> Case:
+    """Returns the value of `due_ms` for a row that is due at this time. A signal's has an offset."""
+    of_signal = When(request_id__startswith=REQUEST_ID_PREFIX, then=Value(time_ms + DUE_OFFSET_MS))
+    return Case(of_signal, default=Value(time_ms), output_field=BigIntegerField())
+
+
 def _claimed(query: QuerySet[OutboxRow]) -> list[Claimed]:
     rows = (Claimed(*found) for found in query.values_list(*Claimed._fields))
     # Some drivers return a memoryview.
@@ -55,13 +62,13 @@ class _Rows:
         self._database = database
 
     def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
-        due = all_rows(self._database).filter(due_ms__lte=now_ms, error__isnull=not has_error)
+        due = all_rows(self._database).filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
         return list(due.order_by("due_ms" if has_error else "id").values_list("id", flat=True)[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
-        due = all_rows(self._database).filter(id__in=ids, due_ms__lte=now_ms)
+        due = all_rows(self._database).filter(id__in=ids, due_ms__lte=due_at(now_ms))
         first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
-        due.update(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
+        due.update(claim=claim_id, due_ms=due_at(until_ms), first_claimed_ms=first_ms)
         return _claimed(all_rows(self._database).filter(id__in=ids, claim=claim_id).order_by("id"))
 
     def claimed_between(
@@ -89,7 +96,7 @@ class _Rows:
         return [SetAside(*found) for found in self._set_aside().order_by("id").values_list(*SetAside._fields)]
 
     def retry(self, row_id: int) -> bool:
-        return bool(self._set_aside().filter(id=row_id).update(due_ms=0, claim=None, first_claimed_ms=None))
+        return bool(self._set_aside().filter(id=row_id).update(due_ms=due_at(0), claim=None, first_claimed_ms=None))
 
     def discard(self, row_id: int) -> bool:
         deleted, _ = self._set_aside().filter(id=row_id).delete()

@@ -1,14 +1,17 @@
-"""Decides whether a job is sent at once, written to the outbox, or deferred until the open transactions commit."""
+"""Decides whether a job or signal is sent at once, written to the outbox, or deferred until transactions commit."""
 
 import os
 from collections.abc import Sequence
+from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.db import connections
 
 from raftsched.client.errors import CannotCallHere
 from raftsched.client.stored_jobs import job_bytes
+from raftsched.client.tasks.delivery import Deliverable
 from raftsched.client.tasks.sending import Outgoing
+from raftsched.client.tasks.signals import OutgoingSignal
 from raftsched.django.application import app
 from raftsched.django.deferred import defer, waiting_send
 from raftsched.django.models import OutboxRow
@@ -21,6 +24,7 @@ from raftsched.django.transactions import (
     open_transactions,
     untracked_transaction,
 )
+from raftsched.outbox.signal_rows import check_signal, signal_row
 from raftsched.outbox.table import check_payload, new_rows
 
 _SEND_AT_ONCE = "To send at once, whatever becomes of the transaction, use task.using(sender=DirectSender())."
@@ -41,12 +45,14 @@ class TransactionSender:
             outgoing.deliver()
 
     async def asend(self, outgoing: Outgoing) -> None:
-        # If this context has an open transaction, the send is deferred right here. A switch to the ORM's thread could
-        # deadlock, because that thread may be waiting for this event loop. Otherwise `_take` runs on the ORM's thread,
-        # which alone can write to the outbox, and which may have a transaction that this context does not see.
-        is_taken = _defer(outgoing, open_transactions(callers_connections())) or await sync_to_async(_take)(outgoing)
-        if not is_taken:
+        if not await _atake(outgoing):
             await outgoing.adeliver()
+
+    def defer_signal(self, signal: OutgoingSignal) -> bool:
+        return _take(signal)
+
+    async def adefer_signal(self, signal: OutgoingSignal) -> bool:
+        return await _atake(signal)
 
 
 def deferred_job(request_id: str) -> bytes | None:
@@ -61,7 +67,14 @@ def deferred_job(request_id: str) -> bytes | None:
     return None
 
 
-def _take(outgoing: Outgoing) -> bool:
+async def _atake(outgoing: Deliverable) -> bool:
+    # If this context has an open transaction, the send is deferred right here. A switch to the ORM's thread could
+    # deadlock, because that thread may be waiting for this event loop. Otherwise `_take` runs on the ORM's thread,
+    # which alone can write to the outbox, and which may have a transaction that this context does not see.
+    return _defer(outgoing, open_transactions(callers_connections())) or await sync_to_async(_take)(outgoing)
+
+
+def _take(outgoing: Deliverable) -> bool:
     """Writes the jobs to the outbox or defers them until the commit. Returns False if the caller must send them now."""
     used = callers_connections()
     if connection := untracked_transaction(used):
@@ -73,19 +86,26 @@ def _take(outgoing: Outgoing) -> bool:
     for connection in disconnected_without_autocommit(used):
         if all(one.connection.alias != connection.alias for one in transactions):
             _require_outbox_in(connection.alias)
-    if not settings().outbox:
+    # Outside a transaction, a signal needs the outbox only if its job may still be there.
+    has_job_id = isinstance(outgoing, OutgoingSignal) and isinstance(outgoing.receiver, int)
+    if not settings().outbox or (has_job_id and not transactions and not any(disconnected_without_autocommit(used))):
         return _defer(outgoing, transactions)
     # A row that is written now commits or rolls back only with the caller's own connection to the outbox's database. So
     # the send is deferred instead if any other transaction is open.
     own = connections[settings().outbox_database]
     is_enough = all(one.connection is own and one.pid == os.getpid() for one in transactions)
     if is_enough or not _defer(outgoing, transactions):
-        rows = new_rows(outgoing.specs, app.namespace, outgoing.request_id)
-        all_rows().bulk_create(OutboxRow(**columns) for columns in rows)
+        all_rows().bulk_create(OutboxRow(**columns) for columns in _rows(outgoing))
     return True
 
 
-def _defer(outgoing: Outgoing, transactions: Sequence[Transaction]) -> bool:
+def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
+    if isinstance(outgoing, OutgoingSignal):
+        return [signal_row(outgoing)]
+    return new_rows(outgoing.specs, app.namespace, outgoing.request_id)
+
+
+def _defer(outgoing: Deliverable, transactions: Sequence[Transaction]) -> bool:
     """Makes the jobs wait for the transactions. Returns False if none is open."""
     if not transactions:
         return False
@@ -93,9 +113,12 @@ def _defer(outgoing: Outgoing, transactions: Sequence[Transaction]) -> bool:
         _require_observable(transaction)
     # The jobs are checked now, while the application can still roll back.
     if settings().outbox:
-        return defer(outgoing, new_rows(outgoing.specs, app.namespace, outgoing.request_id), transactions)
-    for spec in outgoing.specs:
-        check_payload(spec)
+        return defer(outgoing, _rows(outgoing), transactions)
+    if isinstance(outgoing, OutgoingSignal):
+        check_signal(outgoing)
+    else:
+        for spec in outgoing.specs:
+            check_payload(spec)
     return defer(outgoing, [], transactions)
 
 

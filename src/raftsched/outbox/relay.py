@@ -13,7 +13,7 @@ another. Its error is stored, which puts it behind all other rows.
 
 Rows with the same job key must arrive in the order of their ids, or older arguments would replace newer ones. So a
 relay first sends the earlier rows of its keys, even if another relay has claimed them, and it sends no row while an
-earlier row of that key keeps waiting.
+earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job.
 """
 
 import asyncio
@@ -46,6 +46,7 @@ from raftsched.client.messages.fields import as_duration
 from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
+from raftsched.outbox.signal_rows import creates_receiver, is_signal, signal_of
 from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
 
 logger = logging.getLogger(__name__)
@@ -109,8 +110,7 @@ class Relay:
         self._next_warning_ms = 0
 
     def hand_over(self) -> int:
-        """Sends all rows that are due, and returns the number of jobs registered, which excludes rows that it sets
-        aside.
+        """Sends all rows that are due, and returns their number, without the rows that it sets aside.
 
         Raises the errors of the cluster and the database. If the token does not allow some rows, it sends the others
         before it raises PermissionDenied.
@@ -242,6 +242,23 @@ class Relay:
         return rows
 
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
+        """Sends the claimed jobs, and then the signals. Raises the error of an outage."""
+        rounds = [self._send_jobs([row for row in claimed if not is_signal(row)])]
+        rounds += map(self._send_signal, filter(is_signal, claimed))
+        return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
+
+    def _send_signal(self, row: Claimed) -> _Round:
+        try:
+            signal = signal_of(row)
+            earlier = () if signal.lookup.id else self._claimed_before(row.id, {row.handler})
+            error = self._send_jobs([one for one in earlier if creates_receiver(one, signal)]).error
+            if error is None:
+                self._client._run(signal.deliver(self._client._client))
+        except RaftschedError as refusal:
+            error = refusal
+        return self._settle([row], {row: error} if error else {}, {})
+
+    def _send_jobs(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""
         rows = heapq.merge(self._earlier_rows(claimed), claimed, key=lambda row: row.id)
         blocked: dict[ScopedKey | None, RaftschedError] = {}
@@ -261,11 +278,15 @@ class Relay:
         last_ids = {key: row.id for row in claimed if (key := stored_key(row.job))}
         if not last_ids:
             return
-        own_ids, handlers, after_id = {row.id for row in claimed}, {handler for _, handler, _ in last_ids}, 0
-        while page := self._table.claimed_between(after_id, max(last_ids.values()), handlers, ROUND_ROWS):
-            for row in page:
-                if row.id not in own_ids and (key := stored_key(row.job)) and row.id < last_ids.get(key, 0):
-                    yield row
+        own_ids, handlers = {row.id for row in claimed}, {handler for _, handler, _ in last_ids}
+        for row in self._claimed_before(max(last_ids.values()), handlers):
+            if row.id not in own_ids and (key := stored_key(row.job)) and row.id < last_ids.get(key, 0):
+                yield row
+
+    def _claimed_before(self, before_id: int, handlers: set[str]) -> Iterator[Claimed]:
+        after_id = 0
+        while page := self._table.claimed_between(after_id, before_id, handlers, ROUND_ROWS):
+            yield from page
             after_id = page[-1].id
 
     def _send_wave(self, wave: Sequence[Claimed], blocked: dict[ScopedKey | None, RaftschedError]) -> _Round:
@@ -278,14 +299,23 @@ class Relay:
         jobs = self._jobs_to_register(wave)
         failed = {row: blocked[key] for row, job in jobs if blocked and (key := stored_key(job)) in blocked}
         failed |= self._register([(row, job) for row, job in jobs if row not in failed])
-        if registered := [row for row, _ in jobs if row not in failed]:
+        return self._settle([row for row, _ in jobs], failed, blocked)
+
+    def _settle(
+        self,
+        sent: Sequence[Claimed],
+        failed: dict[Claimed, RaftschedError],
+        blocked: dict[ScopedKey | None, RaftschedError],
+    ) -> _Round:
+        """Records the outcomes of rows that were sent, as `_send_wave` describes."""
+        if registered := [row for row in sent if row not in failed]:
             self._table.delete(registered)
         outage, waiting_error = None, None
         waiting: dict[str, list[Claimed]] = {}
         for row, error in failed.items():
             if isinstance(error, _OUTAGES):
                 outage = error
-            elif error.reason in _RETRIED_REASONS:
+            elif error.reason in _RETRIED_REASONS or (isinstance(error, NodeTooOld) and is_signal(row)):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
                 if key := stored_key(row.job):
@@ -362,7 +392,8 @@ class Relay:
 
     def _set_aside(self, row: Claimed, error: str) -> None:
         self._table.set_aside(row, error)
-        logger.error("row %d of the outbox, a job for %s, is set aside: %s", row.id, row.handler, error)
+        content = "signal" if is_signal(row) else "job"
+        logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
 
 
 def _error_text(error: RaftschedError) -> str:

@@ -9,7 +9,7 @@ share a table, so the columns and the format of `job` never change their meaning
 | id | ascending in the order of insertion |
 | request_id | the idempotency key under which any relay registers the job |
 | handler | the job's handler, for display |
-| job | the serialized job |
+| job | the serialized job, or a signal (signal_rows.py) |
 | written_ms | the time of insertion |
 | due_ms | no relay claims the row before this time; NULL while the row is set aside |
 | claim | the random id of the latest claim |
@@ -136,11 +136,16 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
     Raises InvalidField for an invalid job, so that the application learns of it while it can still roll back.
     """
     key = convert.request_id(request_id)
-    keys = [key] if len(specs) == 1 else [f"{key}#{number}" for number in range(len(specs))]
+    keys = [row_request_id(key, position, len(specs)) for position in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:
         max_length = REQUEST_ID_MAX_LENGTH - len(keys[-1]) + len(key)
         raise InvalidField(f"has {len(key)} characters; at most {max_length} are allowed", field="request_id")
     return [_new_row(spec, namespace, one) for spec, one in zip(specs, keys, strict=True)]
+
+
+def row_request_id(request_id: str, position: int, count: int) -> str:
+    """Returns the request id of one row of a send that has `count` jobs."""
+    return request_id if count == 1 else f"{request_id}#{position}"
 
 
 def check_payload(spec: JobSpec) -> None:

@@ -550,14 +550,24 @@ class ReadOptions(_message.Message):
     def __init__(self, linearizable: bool = ..., min_index: _Optional[int] = ...) -> None: ...
 
 class GetJobRequest(_message.Message):
-    __slots__ = ("id", "name", "read")
+    __slots__ = ("id", "name", "created_by", "read")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    CREATED_BY_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: JobName
+    created_by: CreateRequestId
     read: ReadOptions
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[JobName, _Mapping]] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[JobName, _Mapping]] = ..., created_by: _Optional[_Union[CreateRequestId, _Mapping]] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+
+class CreateRequestId(_message.Message):
+    __slots__ = ("namespace", "request_id")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    request_id: str
+    def __init__(self, namespace: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class JobName(_message.Message):
     __slots__ = ("namespace", "name")

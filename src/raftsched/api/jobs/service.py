@@ -20,7 +20,7 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.trace_context import joined_trace
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
-from raftsched.api.calls.validate import check_id, timestamp_ms
+from raftsched.api.calls.validate import check_id, check_namespace, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.creator import Creator
 from raftsched.api.jobs.job_keys import cancel_command
@@ -41,10 +41,11 @@ from raftsched.model.errors import (
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.children import counts_of
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.state.queries.wait_reasons import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCancelled
+from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import predecessors
@@ -127,8 +128,11 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise InvalidField("An id or a name is required.", field="id")
         if key == "id":
             check_id(request.id)
-        else:
+        elif key == "name":
             checked_name(request.name, "name")
+        else:
+            check_namespace(request.created_by.namespace or DEFAULT_NAME, "created_by.namespace")
+            check_request_id(request.created_by.request_id, "created_by.request_id")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             record = _look_up(view, request)
@@ -231,5 +235,9 @@ def _refuse(
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
+    if request.HasField("created_by"):
+        namespace, request_id = request.created_by.namespace or DEFAULT_NAME, request.created_by.request_id
+        first = idempotency_keys.first_job(view, namespace, request_id)
+        return require_job(get_job(view, first) if first else None, request_id=request_id)
     job_id = request.id or id_of(view, request.name.namespace, request.name.name)
     return require_job(get_job(view, job_id), job_id=str(job_id))

@@ -65,19 +65,13 @@ class ChildCalls(ClientPart):
         up to 64 KiB. Safe to repeat: the call returns False if the signal had this value already. Raises SignalConflict
         if it has another value, and JobNotFound.
         """
-        return await self._signal(name, value, **key_fields(job, self.namespace))
+        return await self._signal(signal_request(name, value, **key_fields(job, self.namespace)))
 
     async def signal_execution(self, execution_id: int, name: str, value: Any = None) -> bool:
         """Works like `signal`, for one execution, such as that of a recurring job. Raises ExecutionNotFound."""
-        return await self._signal(name, value, execution_id=execution_id)
+        return await self._signal(signal_request(name, value, execution_id=execution_id))
 
-    async def _signal(self, signal: str, value: Any, /, **receiver: Any) -> bool:
-        try:
-            encoded = encode_result(value, "is", to_compact_json)
-        except PlainFailure as failure:
-            raise InvalidField(str(failure), field="value") from None
-        request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))
-        request.encoding = encoding_of(encoded)
+    async def _signal(self, request: child_pb2.SignalJobRequest) -> bool:
         response = await self._pool.call(
             lambda stubs: stubs.children.SignalJob, request, timeout_s=self._timeout_s, mutates=True
         )
@@ -87,3 +81,14 @@ class ChildCalls(ClientPart):
 
 def _child_value(child: child_pb2.Child) -> Child:
     return from_message(Child, child, value=value_or_bytes(child.result, child.encoding))
+
+
+def signal_request(signal: str, value: Any, /, **receiver: Any) -> child_pb2.SignalJobRequest:
+    """Encodes a signal. Raises InvalidField."""
+    try:
+        encoded = encode_result(value, "is", to_compact_json)
+    except PlainFailure as failure:
+        raise InvalidField(str(failure), field="value") from None
+    request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))
+    request.encoding = encoding_of(encoded)
+    return request

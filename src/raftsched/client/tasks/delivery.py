@@ -3,37 +3,44 @@
 import copy
 import itertools
 from collections.abc import Sequence
+from typing import cast
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.coalescing import Pending
 from raftsched.client.calls.create_together import create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.tasks.sending import Outgoing
+from raftsched.client.tasks.signals import OutgoingSignal
+
+Deliverable = Outgoing | OutgoingSignal
 
 
-def deliver_together(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, RaftschedError]]:
-    """Delivers the sends in order, and returns those that failed, each with its error.
+def deliver_together(sends: Sequence[Deliverable]) -> list[tuple[Deliverable, RaftschedError]]:
+    """Delivers the sends and signals in order, and returns those that failed, each with its error.
 
     A refused send does not affect the others. Each delivered send gets its `job_ids`. During an outage, the first call
     takes the send timeout, and the circuit breaker then fails the remaining ones at once.
     """
-    failed: list[tuple[Outgoing, RaftschedError]] = []
+    failed: list[tuple[Deliverable, RaftschedError]] = []
     for (_, can_share), group in itertools.groupby(sends, lambda one: (one.origin, _can_share_a_call(one))):
         consecutive = list(group)
         if can_share and len(consecutive) > 1:
-            failed += _deliver_in_bulk(consecutive)
+            failed += _deliver_in_bulk(cast("list[Outgoing]", consecutive))
             continue
         for outgoing in consecutive:
             try:
-                outgoing.deliver()
+                if isinstance(outgoing, OutgoingSignal):
+                    outgoing.origin._send(outgoing.addressed().deliver)
+                else:
+                    outgoing.deliver()
             except RaftschedError as error:
                 failed.append((outgoing, error))
     return failed
 
 
-def _can_share_a_call(outgoing: Outgoing) -> bool:
+def _can_share_a_call(outgoing: Deliverable) -> bool:
     """Whether the send is a single job that depends on no other. An upstream job must exist before it is named."""
-    return len(outgoing.specs) == 1 and not outgoing.specs[0].depends_on
+    return isinstance(outgoing, Outgoing) and len(outgoing.specs) == 1 and not outgoing.specs[0].depends_on
 
 
 def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, RaftschedError]]:

@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from raftsched.client.async_client import Client
+from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import ExecutionFinished, InvalidField, JobNotFound, JobRunning
 from raftsched.client.messages import convert
@@ -19,6 +20,7 @@ from raftsched.client.progress import Progress
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import KeySettings, SendSettings, TaskSettings, require_known
+from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
 from raftsched.client.values import Job, JobSpec, JobState
 
 P = ParamSpec("P")
@@ -154,6 +156,25 @@ class Task(Generic[P, R_co]):
     async def _cancel(self, key: str, client: Client) -> tuple[int, ...]:
         return await client.cancel_by_key(self.name, key, namespace=self._origin.namespace, request_id=self._request_id)
 
+    def signal(self, job: int | str, name: str, value: Any = None) -> bool:
+        """Sends a signal to this task's job with that id or name; see `Client.signal`.
+
+        In a Django transaction, the signal waits for the commit like a send. The call then returns True.
+        """
+        return self._signal(OutgoingSignal(self._origin, self.name, job, signal_request(name, value)))
+
+    async def asignal(self, job: int | str, name: str, value: Any = None) -> bool:
+        """The awaitable form of `signal`."""
+        return await self._asignal(OutgoingSignal(self._origin, self.name, job, signal_request(name, value)))
+
+    def _signal(self, signal: OutgoingSignal) -> bool:
+        sender = signal.origin.sender if self._sender is None else self._sender
+        return (isinstance(sender, SignalSender) and sender.defer_signal(signal)) or signal.deliver()
+
+    async def _asignal(self, signal: OutgoingSignal) -> bool:
+        sender = signal.origin.sender if self._sender is None else self._sender
+        return (isinstance(sender, SignalSender) and await sender.adefer_signal(signal)) or await signal.adeliver()
+
     def check(self) -> None:
         """Raises InvalidField if an annotation cannot be serialized as JSON.
 
@@ -279,12 +300,12 @@ class Sent(Generic[R_co]):
         await self._outgoing.origin._acall(self._cancel)
 
     def signal(self, name: str, value: Any = None) -> bool:
-        """Sends a signal to the job; see `Client.signal`."""
-        return self._outgoing.origin._call(functools.partial(self._signal, name, value))
+        """Sends a signal to the job, like `Task.signal`. In Django, the job's own send may still be deferred."""
+        return self._task._signal(self._signal(name, value))
 
     async def asignal(self, name: str, value: Any = None) -> bool:
         """The awaitable form of `signal`."""
-        return await self._outgoing.origin._acall(functools.partial(self._signal, name, value))
+        return await self._task._asignal(self._signal(name, value))
 
     async def _job(self, client: Client) -> Job:
         return await _OneTasksClient(client, self._task.name).get(self.job_id, linearizable=True)
@@ -309,8 +330,9 @@ class Sent(Generic[R_co]):
             except ExecutionFinished:
                 await client.cancel(job.id)
 
-    async def _signal(self, name: str, value: Any, client: Client) -> bool:
-        return await client.signal((await self._job(client)).id, name, value)
+    def _signal(self, name: str, value: Any) -> OutgoingSignal:
+        receiver = self._outgoing, self._index
+        return OutgoingSignal(self._outgoing.origin, self._task.name, receiver, signal_request(name, value))
 
     def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name

@@ -73,6 +73,12 @@ def first_used_ms(view: View, namespace: str, key: str) -> int | None:
     return rows.IDEMPOTENCY.unpack_from(value)[3] if value is not None else None
 
 
+def first_job(view: View, namespace: str, key: str) -> int | None:
+    """Returns the id of the first job that was created under this key, or None if the key is unused."""
+    value = view.get(view.tables.idempotency, keys.idempotency(namespace, key))
+    return Known.unpack(value).job_ids[0] if value is not None else None
+
+
 def put(context: ApplyContext, key: bytes, value: bytes) -> None:
     """Writes the row of an unused key, and indexes it by the current time for expiry."""
     context.writer.put(context.tables.idempotency, key, value)
