@@ -90,7 +90,7 @@ class Run:
         row = self._execution_row
         is_on_path = self.journal.warning_token != self.token
         if is_on_path and any(row[rows.EXECUTION_FAILURES]) and parents.is_leased(row, self.token):
-            reset = rows.changed_execution(row, failures=0)
+            reset = rows.changed_execution(row, attempt=1, failures=0)
             self._context.executions.put(keys.pack_id(self.journal.execution), reset, same_state=True)
 
 

@@ -156,13 +156,20 @@ def test_each_stage_has_all_attempts_unless_the_run_has_left_its_journal(node: N
     for progress in (lambda: flow.step("a"), lambda: flow.spawn(0), flow.check):
         flow.retry()
         progress()
-        assert node.execution(flow.id).failures == 0
+        assert (node.execution(flow.id).attempt, node.execution(flow.id).failures) == (1, 0)
         flow.retry()
         progress()
         assert node.execution(flow.id).failures == 1
     flow.amend(warning="left")
     flow.step("random name")
     assert node.execution(flow.id).failures == 1
+
+
+def test_a_failure_that_is_reported_twice_after_a_reset_is_not_stale(node: Node) -> None:
+    flow = Flow(node)
+    flow.retry()
+    flow.step("a")
+    assert [node.fail(flow.token, [flow.id]) for _ in range(2)] == [[], []]
 
 
 @pytest.mark.parametrize("is_handled", [False, True])
