@@ -51,9 +51,36 @@ class Wait(NamedTuple):
     fail_fast: bool = False
     signal: str = ""
     repeat: int = 0
+    other_signals: tuple[str, ...] = ()
 
-    def is_same_as(self, other: "Wait | None") -> bool:
-        return other is not None and other._replace(after_spawn=self.after_spawn) == self
+    @property
+    def signals(self) -> tuple[str, ...]:
+        return (self.signal, *self.other_signals) if self.signal else ()
+
+    @property
+    def identity(self) -> "Identity":
+        return "WAIT", (self.through_spawn, self.fail_fast, self.signals), self.repeat
+
+
+# A journal entry's type, its name or what it waits for, and its `repeat`.
+Identity = tuple[str, object, int]
+
+
+@dataclass(eq=False)
+class Entry:
+    """The outcome of a call in a journal."""
+
+    # The name of a JournalOutcome.
+    outcome: str
+    # The `Execution.run` that has made the call last.
+    run: tuple[int, int] | None = None
+    is_handled: bool = False
+    value: bytes = b""
+    # The remaining fields are for a wait. `states` are those of its children when it was evaluated last.
+    deadline_ms: int | None = None
+    signal: str = ""
+    states: list[str] = field(default_factory=list)
+    failed_spawns: list["Spawn"] = field(default_factory=list)
 
 
 @dataclass(eq=False)
@@ -74,6 +101,8 @@ class Spawn:
     number: int
     children: list["Job"] = field(default_factory=list)
     is_cancelled: bool = False
+    # The waits that have ended while one of its children had failed.
+    seen_failing_by: list[Entry] = field(default_factory=list)
 
     @property
     def failed(self) -> list["Job"]:
@@ -82,29 +111,29 @@ class Spawn:
 
 @dataclass(eq=False)
 class Family:
-    """What an execution has spawned and waited for. Its replay takes it over."""
+    """What an execution has done, spawned and waited for. A replay that continues takes it over."""
 
+    journal: dict[Identity, Entry] = field(default_factory=dict)
     spawns: dict[str, Spawn] = field(default_factory=dict)
     is_cancelled: bool = False
-    # The execution has sent a page, or has met a wait that was not over.
+    # The execution has sent a page, or has made a wait.
     has_begun: bool = False
     # It has waited for children before its first spawn.
     waits_first: bool = False
-    # The last wait that had the outcome SUSPEND, and its deadline.
+    # The last wait that had the outcome SUSPEND.
     wait: Wait | None = None
-    deadline_ms: int | None = None
-    timed_out: set[Wait] = field(default_factory=set)
-    # The failed children that a wait has reported.
+    # The failed children that a wait has reported, and those of them that the handler has then gone past.
     shown: set["Job"] = field(default_factory=set)
+    handled: set["Job"] = field(default_factory=set)
     signals: dict[str, bytes] = field(default_factory=dict)
     # The handler's side: its newest upload for each key, and the timeout that it gives each wait.
     uploads: dict[str, Upload] = field(default_factory=dict)
-    timeouts_ms: dict[Wait, int | None] = field(default_factory=dict)
+    timeouts_ms: dict[Identity, int | None] = field(default_factory=dict)
 
     @property
     def is_used(self) -> bool:
         """Whether the execution counts as a parent, which a cancel stops even while it runs."""
-        return self.has_begun or self.waits_first or bool(self.signals)
+        return self.has_begun or bool(self.signals)
 
     @property
     def children(self) -> list["Job"]:
@@ -117,6 +146,9 @@ class Family:
     @property
     def unshown_failures(self) -> set["Job"]:
         return {child for one in self.spawns.values() if not one.is_cancelled for child in one.failed} - self.shown
+
+    def calls_of(self, step: str) -> list[Entry]:
+        return [entry for identity, entry in self.journal.items() if identity[:2] == ("STEP", step)]
 
     def covered(self, wait: Wait) -> list[Spawn]:
         return [] if wait.signal else [*self.spawns.values()][wait.after_spawn : self.resolved(wait).through_spawn]
@@ -142,13 +174,14 @@ class Execution:
     queued_ms: int = 0
     fired_ms: int = 0
     is_backfilled: bool = False
+    has_missed_deadline: bool = False
     # The id is learned from the cluster.
     id: int = 0
     # Its position among all executions, in the order of their starts.
     number: int = 0
     # WAITING (for a worker or a retry), RUNNING, one of SUSPENDED, or a key of ENDS.
     state: str = "WAITING"
-    # The number of its leases, and of the failures among them. Only failures count towards `max_attempts`.
+    # The number of its leases, and of the failures that count towards `max_attempts`.
     attempts: int = 0
     failures: int = 0
     # A stopping worker has released its last attempt.
@@ -162,6 +195,18 @@ class Execution:
     family: Family = field(default_factory=Family)
     # A wait under its newest lease had the outcome SUSPEND.
     must_suspend: bool = False
+    # The last run that has sent a warning.
+    warned_run: tuple[int, int] | None = None
+
+    @property
+    def run(self) -> tuple[int, int]:
+        """Identifies its newest lease."""
+        return self.number, self.attempts
+
+    @property
+    def strict(self) -> bool | None:
+        """Whether its handler is strict. None stands for a worker of 0.4.0."""
+        return (None, True, False, True, False)[self.job.id % 5]
 
     @property
     def is_open(self) -> bool:
@@ -170,10 +215,15 @@ class Execution:
         return is_unresolved or self.state not in ENDS
 
     @property
-    def refuses_replay(self) -> bool:
+    def is_cut_off(self) -> bool:
+        """Whether a cancel has reached its job or its tree."""
         spawns = self.job.parent.family.spawns.values() if self.job.ancestors else ()
-        is_cut_off = any(spawn.is_cancelled and self.job in spawn.children for spawn in spawns)
-        return self.job.is_cancelled or self.family.is_cancelled or is_cut_off
+        is_spawn_cancelled = any(spawn.is_cancelled and self.job in spawn.children for spawn in spawns)
+        return self.job.is_cancelled or self.family.is_cancelled or is_spawn_cancelled
+
+    @property
+    def refuses_replay(self) -> bool:
+        return self.is_cut_off or (self.job.is_handled and self.job.is_needed and self.job.parent.strict)
 
     @property
     def signals(self) -> dict[str, bytes]:
@@ -214,6 +264,8 @@ class Job:
     exhausted_upstreams: set["Job"] = field(default_factory=set)
     is_exhausted: bool = False
     was_unmet: bool = False
+    # The occurrences that its upstreams had ruled out when it was cancelled.
+    failed_before_cancel: set[int] = field(default_factory=set)
     # The earlier jobs of its name. Their executions count for its overlap policy.
     predecessors: list["Job"] = field(default_factory=list)
     replaced_by: "Job | None" = None
@@ -309,6 +361,11 @@ class Job:
     def is_needed(self) -> bool:
         """Whether its parent may still read its outcome."""
         return self.parent is not None and self.parent.is_open
+
+    @property
+    def is_handled(self) -> bool:
+        """Whether it has failed, and its parent has gone past that failure."""
+        return bool(self.ancestors) and self in self.parent.family.handled
 
     @property
     def has_fired(self) -> bool:

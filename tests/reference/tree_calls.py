@@ -1,4 +1,4 @@
-"""The random calls of ChildService, and the checks of rule 12. `operations.py` draws them."""
+"""The random calls of ChildService and of steps, and the checks of rules 12 and 16. `operations.py` draws them."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -10,12 +10,14 @@ from google.protobuf.message import Message
 
 from raftsched.client import JobSpec, Parent, Waiting
 from raftsched.client.messages.convert import job_message
-from raftsched.v1 import child_pb2
-from tests.reference.jobs import ENDS, SUSPENDED, Execution, Job, Upload, Wait
+from raftsched.v1 import child_pb2, dedup_pb2
+from tests.reference.jobs import ENDS, SUSPENDED, Entry, Execution, Identity, Upload, Wait
 from tests.reference.specs import Specs, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
 RULE = 12
+JOURNAL_RULE = 16
+_STEPS = ("charge", "charge", "mail")
 _KEYS = ("", "", "more")
 _SIGNALS = ("paid", "paid", "sent")
 
@@ -79,29 +81,90 @@ def wait(world: World, step: Step, parent: Execution) -> None:
     if family.wait and rng.random() < 0.6:
         drawn = family.wait
     elif rng.random() < (0.15 if family.spawns else 0.8):
-        drawn = Wait(signal=rng.choice(_SIGNALS), repeat=rng.randrange(2))
+        others = (rng.choice(("sent", "lost")),) if parent.strict is not None and rng.random() < 0.4 else ()
+        drawn = Wait(signal="paid" if others else rng.choice(_SIGNALS), repeat=rng.randrange(2), other_signals=others)
     else:
         through = rng.randint(0, len(family.spawns))
         drawn = Wait(rng.randrange(through or 1), through, fail_fast=rng.random() < 0.4)
-    timeout_ms = family.timeouts_ms.setdefault(drawn, rng.choice((None, None, None, 0, 30_000, 100_000)))
+    identity = family.resolved(drawn).identity
+    timeout_ms = family.timeouts_ms.setdefault(identity, rng.choice((None, None, None, 0, 30_000, 100_000)))
     timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
-    outcome = world.model.check_wait(parent, drawn, timeout_ms)
-    step.text += f", wait {tuple(drawn)} for {timeout} -> {outcome}"
-    request = child_pb2.CheckWaitRequest(**_lease(world, parent), **drawn._asdict(), timeout=timeout)
+    entry = world.model.check_wait(parent, drawn, timeout_ms)
+    step.text += f", wait {tuple(drawn)} for {timeout} with strict={parent.strict} -> {entry.outcome}"
+    has_failed_fast = drawn.fail_fast and (entry.failed_spawns or not {*entry.states} <= ENDS.keys())
+    ended = "CHILD_FAILED" if has_failed_fast else "DONE"
+    outcome = {"PENDING": "SUSPEND", "TIMED_OUT": "TIMED_OUT"}.get(entry.outcome, ended)
+    request = child_pb2.CheckWaitRequest(
+        **_lease(world, parent), **drawn._asdict(), timeout=timeout, strict=parent.strict
+    )
     for _ in range(rng.randint(1, 2)):
         expect(response := _call(world, "CheckWait", request), True, RULE)
         _compare("the outcome", child_pb2.WaitOutcome.Name(response.outcome), f"WAIT_OUTCOME_{outcome}")
-        _compare("the value", response.value, parent.signals.get(drawn.signal, b"") if outcome == "DONE" else b"")
-        _compare_counts(parent, response.children, [child for one in family.covered(drawn) for child in one.children])
+        _compare("the value", response.value, entry.value)
+        _compare("the entry", _real_entry(response.entry), _expected_entry(identity, entry), JOURNAL_RULE)
+        _compare_counts(parent, response.children, entry.states)
 
 
 def cancel_children(world: World, step: Step, parent: Execution) -> None:
-    if spawns := [*parent.family.spawns.values()]:
-        chosen = step.rng.choice(spawns)
+    if spawns := [*parent.family.spawns.items()]:
+        key, chosen = step.rng.choice(spawns)
         step.text += f", cancel spawn {chosen.number}"
         request = child_pb2.CancelChildrenRequest(**_lease(world, parent), spawn=chosen.number)
         expect(_call(world, "CancelChildren", request), True, RULE)
-        world.model.cancel_children(chosen)
+        world.model.cancel_children(parent, key)
+
+
+def make_step(world: World, step: Step, execution: Execution) -> None:
+    """Claims a step, and usually completes it. Like an SDK, it passes over the errors that this run has got."""
+    rng, name, lease = step.rng, step.rng.choice(_STEPS), _lease(world, execution)
+    earlier = execution.family.calls_of(name)
+    if any(one.outcome == "PENDING" and one.run == execution.run for one in earlier):
+        return
+    repeat = sum(one.outcome == "FAILED" and (one.is_handled or one.run == execution.run) for one in earlier)
+    call = None if execution.strict is None else child_pb2.StepCall(execution_id=execution.id, repeat=repeat)
+    key = {"namespace": execution.job.spec.namespace, "key": f"{execution.job.id}@{execution.time_ms}/step/{name}"}
+    step.text += f", step {name} #{repeat}"
+    entry = world.model.begin_step(execution, name, repeat)
+    claim = dedup_pb2.ClaimRequest(**key, **lease, keep_while_unfinished=True, step=call)
+    if not expect(response := attempt(world.call, "dedup", "Claim", claim), entry is not None, JOURNAL_RULE):
+        return
+    _compare("the claim", (response.claimed, response.result), (entry.outcome == "PENDING", entry.value), JOURNAL_RULE)
+    outcome = rng.choice(("PENDING", "DONE", "DONE", *(("FAILED",) * 4 + ("RESULT_LOST",) if call else ())))
+    if not response.claimed or outcome == "PENDING":
+        return
+    step.text += f" -> {outcome}"
+    completion = dedup_pb2.CompleteRequest(**key, token=lease["token"], step=call)
+    if outcome == "DONE":
+        completion.result = b"%d" % lease["token"]
+    else:
+        completion.step.error.message, completion.step.result_lost = "declined", outcome == "RESULT_LOST"
+    world.model.end_step(execution, entry, outcome, completion.result)
+    duplicates = rng.sample([("Claim", claim), ("Complete", completion)], rng.randint(0, 2))
+    for method, request in [("Complete", completion), *duplicates]:
+        expect(attempt(world.call, "dedup", method, request), True, JOURNAL_RULE)
+
+
+def amend(world: World, step: Step, execution: Execution) -> None:
+    """Adds a patch, sends a warning, or names a failure as unhandled."""
+    if execution.strict is None:
+        return
+    family, name = execution.family, step.rng.choice(_STEPS)
+    spawns = [spawn for spawn in family.spawns.values() if spawn.failed and not spawn.is_cancelled]
+    match step.rng.choice(("patch", "step", *["warning"] * bool(family.journal), *spawns)):
+        case "patch":
+            fields = {"patch": name}
+            world.model.patch(execution, name)
+        case "step":
+            fields = {"unhandled_steps": [name]}
+            world.model.unhandle_step(family, name)
+        case "warning":
+            fields, execution.warned_run = {"warning": "the run has left its journal"}, execution.run
+        case chosen:
+            fields = {"unhandled_spawns": [chosen.number]}
+            world.model.unhandle_spawn(family, chosen)
+    step.text += f", amend {fields}"
+    request = child_pb2.AmendJournalRequest(**_lease(world, execution), **fields)
+    expect(_call(world, "AmendJournal", request), True, JOURNAL_RULE)
 
 
 def _lease(world: World, execution: Execution) -> dict[str, int]:
@@ -165,13 +228,14 @@ def trees_are_shown(world: World, step: Step) -> Iterator[str]:
     parents = []
     for one in world.model.executions():
         real, family = world.seen.executions[one.id], one.family
-        signal = family.wait.signal if one.state == "SUSPENDED" else ""
-        waiting = Waiting(signal=signal, returned=one.state == "RETURNED") if one.state in SUSPENDED else None
+        current = family.wait if one.state == "SUSPENDED" else Wait()
+        waiting = Waiting(signal=current.signal, other_signals=current.other_signals, returned=one.state == "RETURNED")
+        waiting = waiting if one.state in SUSPENDED else None
         if real.waiting != waiting:
             yield f"execution {one.id} shows {real.waiting}, not {waiting}"
         if family.children and one.is_open:
             parents.append(one)
-            _compare_counts(one, real.children, family.children)
+            _compare_counts(one, real.children, [child.state for child in family.children])
     for one in step.rng.sample(parents, min(len(parents), 1)):
         failed_only = step.rng.random() < 0.3
         expected = [
@@ -191,15 +255,40 @@ def trees_are_shown(world: World, step: Step) -> Iterator[str]:
                     yield f"{child} has the result {result}"
 
 
-def _compare_counts(parent: Execution, counts: Any, children: list[Job]) -> None:
-    ends = Counter(ENDS.get(child.state) for child in children)
+def journals_are_shown(world: World, _step: Step) -> Iterator[str]:
+    """Compares the journals that can still change or have just changed, and the attempts of running executions."""
+    for one in world.model.executions():
+        real, journal = world.seen.executions[one.id], one.family.journal
+        if one.state == "RUNNING" and real.attempt != one.failures + 1:
+            yield f"execution {one.id} is in attempt {real.attempt}, not {one.failures + 1}"
+        has_changed = real != world.before.executions.get(one.id)
+        if (journal and one.is_open) or (has_changed and any(it.family.journal for it in one.job.executions)):
+            page = world.call("children", "GetJournal", child_pb2.GetJournalRequest(execution_id=one.id))
+            expected = [_expected_entry(*item) for item in journal.items()]
+            _compare(f"the journal of {one.id}", [*map(_real_entry, page.entries)], expected, JOURNAL_RULE)
+
+
+def _real_entry(entry: child_pb2.JournalEntry) -> tuple[object, ...]:
+    entry_type = child_pb2.JournalEntryType.Name(entry.type).removeprefix("JOURNAL_ENTRY_TYPE_")
+    name = (entry.through_spawn, entry.fail_fast, (*entry.signals,)) if entry_type == "WAIT" else entry.name
+    outcome = child_pb2.JournalOutcome.Name(entry.outcome).removeprefix("JOURNAL_OUTCOME_")
+    return entry_type, name, entry.repeat, outcome, entry.handled, entry.value, entry.signal, [*entry.failed_spawns]
+
+
+def _expected_entry(identity: Identity, entry: Entry) -> tuple[object, ...]:
+    failed = [spawn.number for spawn in entry.failed_spawns]
+    return *identity, entry.outcome, entry.is_handled, entry.value, entry.signal, failed
+
+
+def _compare_counts(parent: Execution, counts: Any, states: list[str]) -> None:
+    ends = Counter(map(ENDS.get, states))
     _compare(
         f"(total, unfinished, succeeded, failed) of {parent.id}",
         (counts.total, counts.unfinished, counts.succeeded, counts.failed),
-        (len(children), ends[None], ends["succeeded"], ends["failed"] + ends["skipped"]),
+        (len(states), ends[None], ends["succeeded"], ends["failed"] + ends["skipped"]),
     )
 
 
-def _compare(what: str, real: object, expected: object) -> None:
+def _compare(what: str, real: object, expected: object, rule: int = RULE) -> None:
     if real != expected:
-        raise RuleBroken(RULE, f"{what} is {real}, not {expected}")
+        raise RuleBroken(rule, f"{what} is {real}, not {expected}")

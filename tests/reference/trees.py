@@ -5,11 +5,11 @@ Unlike the cluster, the model keeps no counts. It derives every wait from the st
 
 from dataclasses import replace
 
-from tests.reference.deployments import Deployments
-from tests.reference.jobs import ENDS, Execution, Family, Job, Spawn, Upload, Wait, ms
+from tests.reference.jobs import ENDS, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
+from tests.reference.journals import Journals
 
 
-class Trees(Deployments):
+class Trees(Journals):
     """The model, extended with executions that spawn and wait."""
 
     def __init__(self, now_ms: int) -> None:
@@ -20,6 +20,7 @@ class Trees(Deployments):
     # --- calls of handlers ---
 
     def spawn(self, parent: Execution, key: str, upload: Upload, ids: list[int]) -> None:
+        self._record(parent, "SPAWN", key)
         spawn = parent.family.spawns[key] = Spawn(len(parent.family.spawns) + 1)
         for number, spec, sent_ms in zip(ids, upload.specs, upload.sent_ms, strict=True):
             inherited = {"tenant": spec.tenant or parent.spec.tenant, "labels": spec.labels or parent.spec.labels}
@@ -27,27 +28,51 @@ class Trees(Deployments):
             child.parent, child.next_ms = parent, sent_ms + ms(spec.delay)
             spawn.children.append(child)
 
-    def check_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> str:
-        """Returns the name of a WaitOutcome."""
+    def check_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> Entry:
         family = parent.family
+        family.has_begun = True
         family.waits_first |= not (wait.signal or family.spawns)
         wait = family.resolved(wait)
-        if any(map(wait.is_same_as, family.timed_out)):
-            return "TIMED_OUT"
-        if outcome := self._outcome(parent, wait):
-            family.shown |= {child for spawn in family.covered(wait) for child in spawn.failed}
-            family.wait = None if wait.is_same_as(family.wait) else family.wait
-            return outcome
-        family.has_begun = True
-        deadline_ms = None if timeout_ms is None else self.now_ms + timeout_ms
-        deadline_ms = family.deadline_ms if wait.is_same_as(family.wait) else deadline_ms
-        if deadline_ms is not None and deadline_ms <= self.now_ms:
-            family.timed_out.add(wait)
-            return "TIMED_OUT"
-        family.wait, family.deadline_ms, parent.must_suspend = wait, deadline_ms, True
-        return "SUSPEND"
+        if wait.identity not in family.journal:
+            self._reset_attempts(parent)
+        entry = family.journal.setdefault(wait.identity, Entry("PENDING"))
+        if entry.outcome == "DONE" or entry.is_handled:
+            return entry
+        if entry.run != parent.run:
+            self._go_on(parent)
+            entry.run = parent.run
+        if entry.outcome == "TIMED_OUT":
+            return entry
+        # A failed wait begins anew if its child has been replayed.
+        if timeout_ms is not None and (entry.deadline_ms is None or entry.outcome == "FAILED"):
+            entry.deadline_ms = self.now_ms + timeout_ms
+        entry.states = [child.state for spawn in family.covered(wait) for child in spawn.children]
+        entry.failed_spawns = []
+        if self._is_over(parent, wait):
+            self._end_wait(parent, wait, entry)
+        elif self._is_overdue(entry):
+            entry.outcome = "TIMED_OUT"
+        else:
+            entry.outcome, family.wait, parent.must_suspend = "PENDING", wait, True
+        return entry
 
-    def cancel_children(self, spawn: Spawn) -> None:
+    def _end_wait(self, parent: Execution, wait: Wait, entry: Entry) -> None:
+        family = parent.family
+        for spawn in family.covered(wait):
+            family.shown |= {*spawn.failed}
+            if spawn.failed:
+                spawn.seen_failing_by.append(entry)
+            if {*spawn.failed} - family.handled and not spawn.is_cancelled:
+                entry.failed_spawns.append(spawn)
+        entry.outcome = "FAILED" if entry.failed_spawns else "DONE"
+        if wait.signal:
+            entry.signal, entry.value = next(one for one in parent.signals.items() if one[0] in wait.signals)
+
+    def cancel_children(self, parent: Execution, key: str) -> None:
+        self._record(parent, "CANCEL", key)
+        self._cancel_spawn(parent.family.spawns[key])
+
+    def _cancel_spawn(self, spawn: Spawn) -> None:
         spawn.is_cancelled = True
         for child in spawn.children:
             if child.state not in ENDS:
@@ -63,6 +88,8 @@ class Trees(Deployments):
         """Also takes the outcome "wait"."""
         others = []
         for one in executions:
+            if outcome == "success":
+                self._go_on(one)
             is_held = outcome == "success" and (one.family.unfinished or one.family.unshown_failures)
             if not is_held and outcome != "wait":
                 others.append(one)
@@ -80,7 +107,7 @@ class Trees(Deployments):
         signals = execution.signals if execution else job.signals
         if name not in signals:
             newest = execution or next(reversed(job.executions), None)
-            if job.is_cancelled or (newest and (newest.refuses_replay or not newest.is_open)):
+            if job.is_cancelled or (newest and (newest.is_cut_off or not newest.is_open)):
                 return False
         return signals.setdefault(name, value) == value
 
@@ -110,13 +137,26 @@ class Trees(Deployments):
         self._cancel_family(execution.family)
         return super().discard(execution)
 
-    def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
+    def is_superseded(self, dead_letter: Execution) -> bool:
+        """Whether bulk replays skip it."""
+        job = dead_letter.job
+        return job.is_handled and (job.parent.strict or job.is_needed)
+
+    def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
         if execution.is_resolved or not super().replay(execution, keep_progress=keep_progress):
             return False
-        fresh, family = self.started[-1], execution.family
-        fresh.family, family.wait, family.timed_out = family, None, set()
-        if parent := execution.job.parent:
-            parent.family.shown.discard(execution.job)
+        fresh, family, job = self.started[-1], execution.family, execution.job
+        if job.is_handled:
+            (spawn,) = [one for one in job.parent.family.spawns.values() if job in one.children]
+            self.unhandle_spawn(job.parent.family, spawn)
+        if job.parent:
+            job.parent.family.shown.discard(job)
+        if afresh or (family.journal and fresh.payload != execution.payload):
+            fresh.family = Family(signals=dict(family.signals))
+            self._cancel_family(family)
+            return True
+        fresh.family = family
+        self._reopen(family)
         for child in family.children:
             child.parent = fresh
         self._to_replay += family.children
@@ -127,7 +167,7 @@ class Trees(Deployments):
     def propagate_all(self) -> None:
         """First replays children, wakes the parents whose waits are over, and ends those that have returned."""
         while self._to_replay:
-            if (child := self._to_replay.pop(0)).state == "DEAD_LETTER":
+            if (child := self._to_replay.pop(0)).state == "DEAD_LETTER" and not child.is_handled:
                 self.replay(child.executions[-1], keep_progress=False)
         while sum(map(self._recheck, self.executions())):
             pass
@@ -135,27 +175,30 @@ class Trees(Deployments):
 
     def overdue_waits(self) -> list[Execution]:
         """Returns the suspended executions whose timeout has passed."""
-        timed = [one for one in self.executions() if one.state == "SUSPENDED" and one.family.deadline_ms is not None]
-        return [one for one in timed if one.family.deadline_ms <= self.now_ms]
+        suspended = [one for one in self.executions() if one.state == "SUSPENDED"]
+        return [one for one in suspended if self._is_overdue(one.family.journal[one.family.wait.identity])]
+
+    def _is_overdue(self, wait: Entry) -> bool:
+        return wait.deadline_ms is not None and wait.deadline_ms <= self.now_ms
 
     def _recheck(self, one: Execution) -> bool:
         """Returns whether the execution has ended by this call."""
         family = one.family
         if one.state == "SUSPENDED":
-            if self._outcome(one, family.wait):
+            if self._is_over(one, family.wait):
                 one.state = "WAITING"
         elif one.state == "RETURNED" and not family.unfinished:
             self._end(one, "DEAD_LETTER" if family.unshown_failures else "SUCCEEDED")
             return True
         return False
 
-    def _outcome(self, parent: Execution, wait: Wait) -> str | None:
+    def _is_over(self, parent: Execution, wait: Wait) -> bool:
         if wait.signal:
-            return "DONE" if wait.signal in parent.signals else None
+            return any(name in parent.signals for name in wait.signals)
         spawns = parent.family.covered(wait)
         if wait.fail_fast and any(spawn.failed and not spawn.is_cancelled for spawn in spawns):
-            return "CHILD_FAILED"
-        return "DONE" if all(child.state in ENDS for spawn in spawns for child in spawn.children) else None
+            return True
+        return all(child.state in ENDS for spawn in spawns for child in spawn.children)
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         super()._end(execution, state, counted_as)
@@ -170,4 +213,4 @@ class Trees(Deployments):
     def _cancel_family(self, family: Family) -> None:
         family.is_cancelled = family.is_used
         for spawn in family.spawns.values():
-            self.cancel_children(spawn)
+            self._cancel_spawn(spawn)

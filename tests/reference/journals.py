@@ -1,0 +1,79 @@
+"""Extends the reference model with the journal, as docs/children.md and child.proto state it. `trees.py` builds on it.
+
+Unlike the cluster, which counts, the model keeps the set of the children whose failures are handled.
+"""
+
+from tests.reference.deployments import Deployments
+from tests.reference.jobs import Entry, Execution, Family, Spawn
+
+
+class Journals(Deployments):
+    """The model, extended with steps, and with the rules that make a failure final."""
+
+    def begin_step(self, execution: Execution, name: str, repeat: int) -> Entry | None:
+        """Returns the step's entry, or None if the step must be refused."""
+        entry = execution.family.journal.get(("STEP", name, repeat))
+        if entry and entry.outcome in ("DONE", "RESULT_LOST"):
+            return entry
+        if execution.is_cancel_requested:
+            return None
+        self._go_on(execution)
+        entry = execution.family.journal["STEP", name, repeat] = Entry("PENDING", execution.run)
+        return entry
+
+    def end_step(self, execution: Execution, entry: Entry, outcome: str, value: bytes) -> None:
+        entry.outcome = outcome
+        if outcome == "DONE":
+            entry.value = value
+            if execution.strict is not None:
+                self._reset_attempts(execution)
+
+    def patch(self, execution: Execution, name: str) -> None:
+        execution.family.journal.setdefault(("PATCH", name, 0), Entry("DONE"))
+
+    def unhandle_step(self, family: Family, name: str) -> None:
+        for entry in family.calls_of(name)[-1:]:
+            if entry.is_handled:
+                entry.is_handled, entry.run = False, None
+
+    def unhandle_spawn(self, family: Family, spawn: Spawn) -> None:
+        """Makes the next run get the spawn's failures anew, at each wait that has seen one of them."""
+        family.handled -= {*spawn.children}
+        for entry in spawn.seen_failing_by:
+            if entry.outcome in ("DONE", "FAILED"):
+                entry.outcome, entry.is_handled, entry.run = "FAILED", False, None
+        spawn.seen_failing_by = []
+
+    def snooze(self, execution: Execution) -> None:
+        """A handler that snoozes right after a timeout looks again in its next run."""
+        for entry in execution.family.journal.values():
+            if entry.outcome == "TIMED_OUT" and entry.run == execution.run and not entry.is_handled:
+                entry.outcome = "PENDING"
+
+    def _record(self, execution: Execution, entry_type: str, key: str) -> None:
+        if (entry_type, key, 0) not in execution.family.journal:
+            self._go_on(execution)
+            self._reset_attempts(execution)
+            execution.family.journal[entry_type, key, 0] = Entry("DONE")
+
+    def _go_on(self, execution: Execution) -> None:
+        """The run begins another call or returns, so it has handled the failures that it got."""
+        for entry in execution.family.journal.values():
+            is_open = entry.outcome in ("FAILED", "TIMED_OUT") and not entry.is_handled
+            # A worker of 0.4.0 handles no child's failure.
+            if is_open and entry.run == execution.run and not (entry.failed_spawns and execution.strict is None):
+                entry.is_handled = True
+                for spawn in entry.failed_spawns:
+                    execution.family.handled |= execution.family.shown.intersection(spawn.children)
+
+    def _reset_attempts(self, execution: Execution) -> None:
+        if execution.warned_run != execution.run:
+            execution.failures = 0
+
+    def _reopen(self, family: Family) -> None:
+        """Prepares the journal for a replay that continues it."""
+        for entry in family.journal.values():
+            if entry.outcome == "TIMED_OUT" and not entry.is_handled:
+                entry.outcome, entry.deadline_ms = "PENDING", None
+            elif entry.outcome == "RESULT_LOST":
+                entry.outcome, entry.value = "DONE", b"null"
