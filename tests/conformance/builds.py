@@ -57,16 +57,27 @@ def command(language: str) -> list[str]:
     return [require_program("node"), str(typescript_project() / "main.js")]
 
 
+def interpreter(language: str) -> list[str]:
+    """Like `command`, for the interpreter of scripts that programs/flows.py describes."""
+    if language == "python":
+        return [sys.executable, str(PROGRAMS / "flows.py")]
+    if language == "go":
+        return [str(go_project() / "interpreter")]
+    return [require_program("node"), str(typescript_project() / "flows.js")]
+
+
 def typescript_project() -> Path:
     """Returns the directory of a built TypeScript project with the quick start and the suite's program."""
     require_program("npm")
+    programs = "tests/conformance/programs/main.ts", "tests/conformance/programs/flows.ts"
 
     def build(directory: Path) -> None:
         _install("typescript", directory, "hello.ts", "ts")
-        shutil.copy(PROGRAMS / "main.ts", directory)
-        shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts", directory)
+        for program in programs:
+            shutil.copy(ROOT / program, directory)
+        shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts flows.ts", directory)
 
-    return _build_cached("typescript", build, "proto", "clients/typescript", "tests/conformance/programs/main.ts")
+    return _build_cached("typescript", build, "proto", "clients/typescript", *programs)
 
 
 def go_project() -> Path:
@@ -75,14 +86,16 @@ def go_project() -> Path:
     version = re.search(r"go1\.(\d+)", shell("go version", ROOT))
     if version and int(version[1]) < 21:
         pytest.skip("Go is older than 1.21, so it cannot fetch the toolchain that clients/go needs")
+    programs = "tests/conformance/programs/main.go", "tests/conformance/programs/flows.go"
 
     def build(directory: Path) -> None:
         _install("go", directory, "main.go", "go")
-        (directory / "suite").mkdir()
-        shutil.copy(PROGRAMS / "main.go", directory / "suite")
-        shell("go build -o program ./suite", directory)
+        for program, package in zip(programs, ("suite", "flows"), strict=True):
+            (directory / package).mkdir()
+            shutil.copy(ROOT / program, directory / package)
+        shell("go build -o program ./suite && go build -o interpreter ./flows", directory)
 
-    return _build_cached("go", build, "clients/go", "tests/conformance/programs/main.go")
+    return _build_cached("go", build, "clients/go", *programs)
 
 
 def typescript_tools() -> Path:

@@ -15,6 +15,7 @@ from tests.conformance.worker_cluster import StartCluster, WorkerCluster
 from tests.waiting import until
 
 _command = functools.cache(builds.command)
+_interpreter = functools.cache(builds.interpreter)
 
 
 @pytest.fixture(scope="session", params=builds.LANGUAGES)
@@ -30,6 +31,11 @@ def sdk(language: str) -> list[str]:
 @pytest.fixture
 def worker(sdk: list[str]) -> list[str]:
     return [*sdk, "worker"]
+
+
+@pytest.fixture
+def interpreter(language: str) -> list[str]:
+    return _interpreter(language)
 
 
 @pytest.fixture(scope="session")
@@ -57,12 +63,17 @@ def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
 
 
 @pytest.fixture(scope="session")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def node(one_node: Cluster) -> str:
     """The address of a cluster of one node."""
+    return one_node.addresses[1]
+
+
+@pytest.fixture(scope="session")
+def one_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("conformance") / "cluster", nodes=1, session_ttl_ms=10_000)
     try:
         cluster.start()
         until(lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, "the highest level")
-        yield cluster.addresses[1]
+        yield cluster
     finally:
         cluster.close()

@@ -1,4 +1,4 @@
-"""Links the numbered rules of docs/worker-protocol.md to their scenarios, the tests that are marked with `rule`.
+"""Links the numbered rules of the protocol pages to their scenarios, the tests that are marked with `rule`.
 
 `python -m tests.conformance.rules` prints every gap between the two, and exits with 1 if there is one.
 """
@@ -15,7 +15,7 @@ import pytest
 from tests.conformance.builds import LANGUAGES
 from tests.unit.pages import ROOT
 
-CONTRACT = ROOT / "docs" / "worker-protocol.md"
+CONTRACT = (ROOT / "docs" / "worker-protocol.md", ROOT / "docs" / "journal-protocol.md")
 # Every test outside these files is a scenario.
 _OTHER_TESTS = ("test_rules.py", "test_*package*.py")
 
@@ -71,7 +71,7 @@ def main() -> int:
     files = [str(path) for path in Path(__file__).parent.glob("test_*.py") if not any(map(path.match, _OTHER_TESTS))]
     collector = _Collector()
     failed = pytest.main(["--collect-only", "-qq", "--assert=plain", *sorted(files)], plugins=[collector])
-    found = list(gaps(numbers_in(CONTRACT.read_text()), collector.scenarios))
+    found = list(gaps(numbers_in("".join(page.read_text() for page in CONTRACT)), collector.scenarios))
     print(*found, sep="\n")
     return 1 if failed or found else 0
 

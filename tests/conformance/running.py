@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 
 from tests.waiting import DEADLINE_S, eventually
@@ -20,12 +20,14 @@ class Program:
         self._log = log
         self.process = process
         self.lines: list[str] = []
+        self.on_line: Callable[[str], object] = lambda _line: None
         self._reader = asyncio.create_task(self._read())
 
     async def _read(self) -> None:
         assert self.process.stdout is not None
         async for line in self.process.stdout:
             self.lines.append(line.decode().strip())
+            self.on_line(self.lines[-1])
 
     def log(self) -> str:
         """Returns what the program has written to stderr. It can be read until `running` ends."""

@@ -45,7 +45,7 @@ def test_the_committed_go_stubs_are_current(tmp_path: Path) -> None:
 
 def test_go_is_formatted_and_vetted() -> None:
     require_program("gofmt")
-    assert shell(f"gofmt -d *.go {builds.PROGRAMS}/main.go", CLIENTS / "go") == ""
+    assert shell(f"gofmt -d *.go {builds.PROGRAMS}/{{main,flows}}.go", CLIENTS / "go") == ""
     shell("go vet raftsched ./...", builds.go_project())
 
 

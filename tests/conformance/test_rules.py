@@ -1,4 +1,4 @@
-"""Every rule of docs/worker-protocol.md has a scenario, and every scenario runs in all languages."""
+"""Every rule of the protocol pages has a scenario, and every scenario runs in all languages."""
 
 import subprocess
 import sys

@@ -1,0 +1,116 @@
+"""Runs the trials of many seeds together, on a real node or in the test kit."""
+
+import asyncio
+import itertools
+import uuid
+from collections.abc import Iterable, Sequence
+
+import pytest
+
+from raftsched.client import Client, JobState
+from raftsched.testing import LocalCluster
+from tests.conformance.flows.scripts import Question, drain, interpreting
+from tests.conformance.flows.trials import Trial
+from tests.conformance.programs import flows
+from tests.waiting import DEADLINE_S, DeadlinePassed, eventually
+
+# Together, these seeds have every action and option, and failures of both steps and children.
+SEEDS = range(13, 17)
+_SOAK_SEEDS = [range(first, first + 15) for first in range(100, 160, 15)]
+each_batch = pytest.mark.parametrize(
+    "seeds",
+    [SEEDS, *(pytest.param(one, marks=pytest.mark.soak) for one in _SOAK_SEEDS)],
+    ids=lambda seeds: f"{seeds[0]}..{seeds[-1]}",
+)
+# A trial in the test kit needs a round for each replay and each awaited signal.
+_MOST_ROUNDS = 100
+
+
+class Batch:
+    """Four trials for each seed: strict or not, and disturbed or not. They share a queue."""
+
+    def __init__(self, client: Client, seeds: Iterable[int]) -> None:
+        self.queue = f"generated-{uuid.uuid4().hex}"
+        cases = itertools.product(seeds, ("strict", "plain"), (False, True))
+        self.trials = [Trial(client, seed, handler, is_disturbed=is_disturbed) for seed, handler, is_disturbed in cases]
+        self._by_name = {trial.name: trial for trial in self.trials}
+
+    async def answer(self, question: Question) -> str:
+        return await self._by_name[question.flow.partition("/")[0]].answer(question)
+
+    def report(self) -> str:
+        return "\n".join(filter(None, (trial.report() for trial in self.trials)))
+
+    async def run_until_quiet(self) -> None:
+        """Returns when each trial has ended or is interrupted."""
+
+        async def is_quiet() -> bool:
+            busy = [trial for trial in self.trials if trial.result is None and not trial.is_interrupted]
+            await asyncio.gather(*(trial.send_awaited_signals() for trial in busy))
+            return not busy
+
+        try:
+            await eventually(is_quiet, "the trials have ended or are interrupted", deadline_s=180, every_s=0.1)
+        except DeadlinePassed as error:
+            error.add_note(self.report())
+            raise
+
+
+async def run_on_node(command: Sequence[str], node: str, seeds: range) -> Batch:
+    """Runs three workers in turn. One of the first two is killed, and the other is drained for the patched version."""
+
+    async def follow(trial: Trial) -> None:
+        await trial.start(batch.queue)
+        while trial.result is None:
+            await trial.collect()
+
+    async with Client([node], timeout_s=DEADLINE_S) as client, asyncio.TaskGroup() as group:
+        batch = Batch(client, seeds)
+        for trial in batch.trials:
+            group.create_task(follow(trial))
+        for ending in ("kill", "deploy", "") if seeds[0] % 2 else ("deploy", "kill", ""):
+            deploying = asyncio.Event()
+            for trial in batch.trials:
+                trial.interrupt_later(deploying.wait if ending else None)
+            async with interpreting(command, node, batch.queue, batch.answer) as worker:
+                await batch.run_until_quiet()
+                if ending == "deploy":
+                    deploying.set()
+                    await drain(worker)
+            for trial in batch.trials:
+                trial.has_old_code &= ending != "deploy"
+                if ending == "kill" and trial.result is None:
+                    trial.note_kill()
+    return batch
+
+
+async def run_in_test_kit(seeds: range) -> Batch:
+    """The test kit has deployments, but no kills."""
+
+    async def run(trial: Trial) -> None:
+        async def deploy() -> None:
+            cluster.drain()
+
+        trial.interrupt_later(deploy)
+        await trial.start(batch.queue)
+        for _ in range(_MOST_ROUNDS):
+            await cluster.aadvance(1)
+            await trial.send_awaited_signals()
+            if (await client.get(trial.job_id)).state in (JobState.SUCCEEDED, JobState.DEAD_LETTER):
+                await trial.collect()
+            if trial.result is not None:
+                return
+
+    async def ask(text: str) -> str:
+        if (question := Question.parse(text)).id == "script":
+            for trial in batch.trials:
+                trial.has_old_code &= not trial.is_interrupted
+        return await batch.answer(question)
+
+    with LocalCluster(raise_errors=False) as cluster:
+        async with Client() as client:
+            batch = Batch(client, seeds)
+            cluster.add_worker(flows.worker(batch.queue, ask))
+            for one in batch.trials:
+                await run(one)
+    return batch

@@ -1,0 +1,102 @@
+"""An outside world whose scripts and answers a test writes itself."""
+
+import asyncio
+import json
+import uuid
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass, field
+
+import pytest
+
+from raftsched.client import Client, Execution, JobFailed
+from tests.conformance.flows.scripts import Action, Question, interpreting, start_flow
+from tests.conformance.running import Program
+from tests.waiting import DEADLINE_S, eventually
+
+Answer = str | asyncio.Future[str]
+
+
+@dataclass
+class Flow:
+    """One job. A test deploys other code by replacing its script."""
+
+    client: Client
+    name: str
+    script: Sequence[Action]
+    # By question, its next answers. After those, the answer is the question's id.
+    answers: defaultdict[str, list[Answer]]
+    job_id: int = 0
+    asked: list[str] = field(default_factory=list)
+
+    async def notes(self) -> list[str]:
+        return json.loads(await self.client.wait_result(self.job_id, DEADLINE_S))
+
+    async def execution(self) -> Execution | None:
+        execution_id = (await self.client.get(self.job_id)).last_execution_id
+        return await self.client.get_execution(execution_id) if execution_id else None
+
+    async def dead_letter(self) -> Execution:
+        with pytest.raises(JobFailed):
+            await self.notes()
+        return await self.execution()
+
+    async def replay(self) -> None:
+        await self.client.replay([(await self.dead_letter()).id])
+
+    async def waits_for(self, signal: str) -> Execution:
+        """An empty name stands for children."""
+
+        async def waiting() -> Execution | None:
+            execution = await self.execution()
+            return execution if execution and execution.waiting and execution.waiting.signal == signal else None
+
+        return await eventually(waiting, f"a wait for {signal or 'children'}", every_s=0.05)
+
+    async def signal(self, name: str) -> None:
+        await self.client.signal(self.job_id, name, name)
+
+    async def wake(self, signal: str, script: Sequence[Action] | None = None) -> None:
+        """Sends the signal once the flow waits for it, after deploying any script."""
+        await self.waits_for(signal)
+        self.script = self.script if script is None else script
+        await self.signal(signal)
+
+    async def journal(self) -> list[str]:
+        return [
+            f"{entry.name or entry.type} {entry.outcome}{' handled' * entry.handled}"
+            async for entry in self.client.journal((await self.execution()).id)
+        ]
+
+
+class World:
+    """The flows of one queue."""
+
+    def __init__(self, client: Client, node: str) -> None:
+        self.client = client
+        self._node = node
+        self._queue = f"directed-{uuid.uuid4().hex}"
+        self._flows: list[Flow] = []
+
+    def worker(self, command: Sequence[str]) -> AbstractAsyncContextManager[Program]:
+        return interpreting(command, self._node, self._queue, self._answer)
+
+    def define(self, *script: Action, **answers: list[Answer]) -> Flow:
+        """Returns a flow that another can spawn."""
+        self._flows.append(Flow(self.client, str(len(self._flows)), script, defaultdict(list, answers)))
+        return self._flows[-1]
+
+    async def start(self, handler: str, *script: Action, **answers: list[Answer]) -> Flow:
+        flow = self.define(*script, **answers)
+        flow.job_id = await start_flow(self.client, flow.name, handler=handler, queue=self._queue)
+        return flow
+
+    async def _answer(self, question: Question) -> str:
+        flow = self._flows[int(question.flow)]
+        flow.job_id = question.job_id
+        if question.id == "script":
+            return json.dumps(flow.script)
+        flow.asked.append(question.id)
+        answer = flow.answers[question.id].pop(0) if flow.answers[question.id] else question.id
+        return answer if isinstance(answer, str) else await answer

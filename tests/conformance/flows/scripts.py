@@ -1,0 +1,78 @@
+"""Builds the actions of a script, and connects an interpreter to the test that answers its questions."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any, NamedTuple
+
+from raftsched.client import Client, RetryPolicy
+from tests.conformance.programs.flows import MAX_ATTEMPTS
+from tests.conformance.running import Program, running
+
+Action = dict[str, Any]
+
+RESULTS: Action = {"do": "results"}
+CANCEL: Action = {"do": "cancel"}
+
+
+def ask(question: str) -> Action:
+    return {"do": "ask", "id": question}
+
+
+def step(name: str, question: str = "") -> Action:
+    return {"do": "step", "name": name, "id": question or name}
+
+
+def spawn(key: str, *flows: str) -> Action:
+    return {"do": "spawn", "name": key, "names": flows}
+
+
+def wait(*signals: str, **options: int) -> Action:
+    return {"do": "wait", **({"names": signals} if signals else {}), **options}
+
+
+def block(verb: str, *body: Action, otherwise: Sequence[Action] = (), **options: object) -> Action:
+    return {"do": verb, "body": body, "otherwise": otherwise, **options}
+
+
+class Question(NamedTuple):
+    flow: str
+    id: str
+    job_id: int
+    execution_id: int
+
+    @classmethod
+    def parse(cls, text: str) -> "Question":
+        flow, question, job_id, execution_id = text.split()
+        return cls(flow, question, int(job_id), int(execution_id))
+
+
+async def start_flow(client: Client, flow: str, *, handler: str, queue: str) -> int:
+    return (await client.create(handler, payload=flow, queue=queue, retry=RetryPolicy(max_attempts=MAX_ATTEMPTS))).id
+
+
+@contextlib.asynccontextmanager
+async def interpreting(
+    command: Sequence[str], node: str, queue: str, answer: Callable[[Question], Awaitable[str]]
+) -> AsyncIterator[Program]:
+    """Runs an interpreter. At the exit, it is killed if it still runs, and its open questions are dropped."""
+    replies: list[asyncio.Task[None]] = []
+
+    async def reply(line: str) -> None:
+        number, _, question = line.partition(" ")
+        text = await answer(Question.parse(question))
+        program.process.stdin.write(f"{number} {text}\n".encode())
+
+    async with asyncio.TaskGroup() as group, running(command, [node], QUEUE=queue) as program:
+        program.on_line = lambda line: replies.append(group.create_task(reply(line)))
+        try:
+            yield program
+        finally:
+            program.on_line = lambda _line: None
+            for one in replies:
+                one.cancel()
+
+
+async def drain(program: Program) -> None:
+    program.process.terminate()
+    assert await program.exit_code() == 0

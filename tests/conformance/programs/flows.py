@@ -1,0 +1,184 @@
+"""A worker whose handlers "strict" and "plain" interpret scripts. flows.go and flows.ts do the same.
+
+The test plays the outside world. The worker prints each *question* as `NUMBER FLOW ID JOB_ID EXECUTION_ID`, and reads
+`NUMBER ANSWER` from stdin. FLOW is the job's payload. Each run first asks for the id "script", and gets a list of
+actions as JSON. It returns the strings that these have noted, without empty ones. It serves the queue in QUEUE.
+
+| "do" | Behaviour | Notes |
+|---|---|---|
+| ask | asks for its "id" | the answer |
+| step | asks for its "id" in the step "name" | the answer |
+| spawn | spawns the flows in "names" under the key "name", with this run's handler | |
+| wait | waits for children, with "fast" and "allow", or for the signals in "names"; "ms" is a timeout | the value |
+| results, cancel | uses the latest spawn | the children's notes |
+| try | runs "body"; after a decline, a timeout, a failed child, or with "any" any error, runs "otherwise" | the error |
+| if, patch | runs "body" if "name" is the last note, or a patch that applies; else "otherwise" | |
+| parallel | runs the actions of "body" at once, and after all have ended, raises the first one's error | theirs |
+
+| Answer | Meaning |
+|---|---|
+| declined | raises an error of the application's own class |
+| down, snooze | fails or snoozes, with an immediate retry |
+| broken, refused | fails permanently, with that word |
+| huge | stands for a value that no step can store |
+| end | ends early, with the only note "ended early" |
+| drain ANSWER | waits until the worker is draining, and then takes that answer |
+
+Release 0.4.0 runs this file too, with only the handler "plain".
+"""
+
+import asyncio
+import itertools
+import json
+import os
+import sys
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+
+from raftsched.client import (
+    ChildFailed,
+    Context,
+    JobSpec,
+    PermanentError,
+    RetryAfter,
+    RetryPolicy,
+    Snooze,
+    WaitTimeout,
+    Worker,
+)
+
+MAX_ATTEMPTS = 20
+Ask = Callable[[str], Awaitable[str]]
+
+
+class Declined(Exception):
+    pass
+
+
+class Ended(BaseException):
+    pass
+
+
+_CAUGHT = {Declined: "declined", WaitTimeout: "timeout", ChildFailed: "child failed"}
+
+
+class Run:
+    """One run of a script, or one of its parallel branches."""
+
+    def __init__(self, context: Context, ask: Ask) -> None:
+        self._context, self._ask = context, ask
+        self._notes: list[str] = []
+
+    async def answer(self, question: str) -> str | None:
+        context = self._context
+        answer = await self._ask(f"{context.payload.decode()} {question} {context.job_id} {context.execution_id}")
+        if answer.startswith("drain "):
+            await context.draining.wait_async()
+        match answer := answer.removeprefix("drain "):
+            case "declined":
+                raise Declined(answer)
+            case "down":
+                raise RetryAfter(0)
+            case "snooze":
+                raise Snooze(0)
+            case "broken" | "refused":
+                raise PermanentError(answer)
+            case "end":
+                raise Ended
+        return "x" * 100_000 if answer == "huge" else answer
+
+    async def run(self, script: list[dict]) -> list[str]:
+        for action in script:
+            await self._act(action)
+        return self._notes
+
+    def _note(self, *notes: str | None) -> None:
+        self._notes += filter(None, notes)
+
+    async def _act(self, action: dict) -> None:
+        context, name = self._context, action.get("name", "")
+        body, otherwise = action.get("body", []), action.get("otherwise", [])
+        match action["do"]:
+            case "ask":
+                self._note(await self.answer(action["id"]))
+            case "step":
+                self._note(await context.step_async(name, self.answer, action["id"]))
+            case "spawn":
+                settings = {"queue": context.queue, "retry": RetryPolicy(max_attempts=MAX_ATTEMPTS)}
+                jobs = [JobSpec(context.handler, payload=flow, **settings) for flow in action["names"]]
+                self._children = await context.spawn_async(jobs, key=name)
+            case "wait":
+                self._note(await self._wait(action))
+            case "results":
+                self._note(*[note async for notes in self._children.results_async() for note in notes])
+            case "cancel":
+                await self._children.cancel_async()
+            case "try":
+                await self._try(body, otherwise, (Exception,) if action.get("any") else (*_CAUGHT,))
+            case "if" | "patch" as verb:
+                holds = self._notes[-1] == name if verb == "if" else await context.patched_async(name)
+                await self.run(body if holds else otherwise)
+            case "parallel":
+                await self._in_parallel(body)
+
+    async def _wait(self, action: dict) -> str | None:
+        names, options = action.get("names", [None]), {"timeout": action["ms"] / 1000 if "ms" in action else None}
+        if len(names) > 1:
+            return "=".join(await self._context.wait_any_async(*names, **options))
+        if action.get("allow"):
+            options["allow_failures"] = True
+        return await self._context.wait_async(signal=names[0], fail_fast=action.get("fast", False), **options)
+
+    async def _try(self, body: list[dict], otherwise: list[dict], caught: tuple[type[Exception], ...]) -> None:
+        try:
+            await self.run(body)
+        except caught as error:
+            self._note(_CAUGHT.get(type(error), "caught"))
+            await self.run(otherwise)
+
+    async def _in_parallel(self, actions: list[dict]) -> None:
+        branches = (Run(self._context, self._ask).run([action]) for action in actions)
+        for outcome in await asyncio.gather(*branches, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+            self._note(*outcome)
+
+
+def worker(queue: str, ask: Ask) -> Worker:
+    app = Worker(queues=[queue], concurrency=1_000, grace=600)
+
+    @app.handler("plain")
+    async def interpret(context: Context) -> list[str]:
+        run = Run(context, ask)
+        try:
+            return await run.run(json.loads(await run.answer("script")))
+        except Ended:
+            return context.end_early(["ended early"])
+
+    if hasattr(Context, "patched"):
+        app.handler("strict", strict=True)(interpret)
+    return app
+
+
+def main() -> None:
+    numbers, waiting = itertools.count(), dict[int, Future[str]]()
+
+    async def ask(question: str) -> str:
+        answer = waiting[number := next(numbers)] = Future()
+        os.write(sys.stdout.fileno(), f"{number} {question}\n".encode())
+        return await asyncio.wrap_future(answer)
+
+    def read_answers() -> None:
+        # The interpreter could not close `sys.stdin` at its exit while this thread reads it.
+        for line in os.fdopen(os.dup(sys.stdin.fileno())):
+            number, _, text = line.removesuffix("\n").partition(" ")
+            if (answer := waiting.pop(int(number))).set_running_or_notify_cancel():
+                answer.set_result(text)
+
+    threading.Thread(target=read_answers, daemon=True).start()
+    worker(os.environ["QUEUE"], ask).run()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,143 @@
+/** The interpreter of scripts in TypeScript; flows.py describes it. */
+
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import {
+  ChildFailed,
+  type Children,
+  type Execution,
+  json,
+  PermanentError,
+  RetryAfter,
+  Snooze,
+  text,
+  WaitTimeout,
+  Worker,
+} from "raftsched";
+
+interface Action {
+  do: string;
+  name: string;
+  id: string;
+  names?: string[];
+  body?: Action[];
+  otherwise?: Action[];
+  ms?: number;
+  fast?: boolean;
+  allow?: boolean;
+  any?: boolean;
+}
+
+class Declined extends Error {}
+class Ended extends Error {}
+
+const CAUGHT = Object.entries({ declined: Declined, timeout: WaitTimeout, "child failed": ChildFailed });
+// By the question's number, the function that takes its answer.
+const waiting: ((answer: string) => void)[] = [];
+
+/** One run of a script, or one of its parallel branches. */
+class Run {
+  readonly #notes: string[] = [];
+  #children!: Children<string[]>;
+
+  constructor(
+    readonly flow: string,
+    readonly execution: Execution,
+  ) {}
+
+  async answer(id: string): Promise<string> {
+    const { execution } = this;
+    console.log(`${waiting.length} ${this.flow} ${id} ${execution.jobId} ${execution.id}`);
+    const whole = await new Promise<string>((resolve) => waiting.push(resolve));
+    const answer = whole.replace(/^drain /, "");
+    if (answer !== whole && !execution.draining.aborted) await once(execution.draining, "abort");
+    if (answer === "declined") throw new Declined(answer);
+    if (answer === "down") throw new RetryAfter(0);
+    if (answer === "snooze") throw new Snooze(0);
+    if (answer === "broken" || answer === "refused") throw new PermanentError(answer);
+    if (answer === "end") throw new Ended();
+    return answer === "huge" ? "x".repeat(100_000) : answer;
+  }
+
+  async run(script: Action[] = []): Promise<string[]> {
+    for (const action of script) await this.#act(action);
+    return this.#notes;
+  }
+
+  #note(...notes: string[]): void {
+    this.#notes.push(...notes.filter(Boolean));
+  }
+
+  async #act(action: Action): Promise<unknown> {
+    const { execution } = this;
+    const { name, id, names = [], body = [], otherwise } = action;
+    switch (action.do) {
+      case "ask":
+        return this.#note(await this.answer(id));
+      case "step":
+        return this.#note(await execution.step(name, () => this.answer(id), { errors: [Declined] }));
+      case "spawn": {
+        const { handler, queue } = execution.job;
+        const jobs = names.map((payload) => ({ handler, queue, payload, maxAttempts: 20 }));
+        this.#children = await execution.spawnJobs(jobs, json<string[]>(), { key: name });
+        return;
+      }
+      case "wait":
+        return this.#wait(action);
+      case "results": {
+        const all = [];
+        for await (const notes of this.#children.results()) all.push(...notes);
+        return this.#note(...all);
+      }
+      case "cancel":
+        return this.#children.cancel();
+      case "try":
+        return this.run(body).catch((error) => {
+          const caught = CAUGHT.find(([, type]) => error instanceof type);
+          if (!caught && !action.any) throw error;
+          this.#note(caught?.[0] ?? "caught");
+          return this.run(otherwise);
+        });
+      case "if":
+        return this.run(this.#notes.at(-1) === name ? body : otherwise);
+      case "patch":
+        return this.run((await execution.patched(name)) ? body : otherwise);
+      case "parallel":
+        for (const outcome of await Promise.allSettled(body.map((one) => new Run(this.flow, execution).run([one])))) {
+          if (outcome.status === "rejected") throw outcome.reason;
+          this.#note(...outcome.value);
+        }
+    }
+  }
+
+  async #wait({ names, ms: timeoutMs, fast, allow }: Action): Promise<void> {
+    if (!names) return this.execution.wait({ timeoutMs, failFast: fast, allowFailures: allow });
+    if (names.length === 1) return this.#note(await this.execution.waitForSignal(names[0], text, { timeoutMs }));
+    const { name, value } = await this.execution.waitAny(names, text, { timeoutMs });
+    this.#note(`${name}=${value}`);
+  }
+}
+
+async function interpret(flow: string, execution: Execution): Promise<string[]> {
+  const run = new Run(flow, execution);
+  try {
+    return await run.run(JSON.parse(await run.answer("script")));
+  } catch (error) {
+    if (error instanceof Ended) return execution.endEarly(["ended early"]);
+    throw error;
+  }
+}
+
+createInterface({ input: process.stdin }).on("line", (line) => {
+  waiting[Number.parseInt(line, 10)](line.slice(line.indexOf(" ") + 1));
+});
+const worker = new Worker({
+  queues: [String(process.env.QUEUE)],
+  concurrency: 1_000,
+  graceMs: 600_000,
+  logger: { info: console.error, warn: console.error },
+});
+worker.handle("plain", text, interpret);
+worker.handle("strict", text, interpret, { strict: true });
+await worker.run();
+process.stdin.destroy();

@@ -1,0 +1,245 @@
+"""The rules of docs/journal-protocol.md against a real node. programs/flows.py describes the scripts."""
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from urllib.request import urlopen
+
+import pytest
+
+from raftsched.client import Client, Execution
+from tests.cluster.harness import Cluster
+from tests.conformance.flows.batches import each_batch, run_on_node
+from tests.conformance.flows.directed import Flow, World
+from tests.conformance.flows.scripts import CANCEL, RESULTS, Action, ask, block, drain, spawn, step, wait
+from tests.conformance.rules import rule
+from tests.released.mixed import MixedCluster
+from tests.released.releases import RELEASES
+from tests.waiting import DEADLINE_S, eventually
+
+pytestmark = pytest.mark.cluster
+
+GO = wait("go")
+PAY = block("try", step("card"), otherwise=[step("invoice")])
+PAY_ANYHOW = PAY | {"any": True}
+PATCH = block("patch", step("new"), name="change", otherwise=[step("old")])
+
+
+@pytest.fixture
+async def world(node: str) -> AsyncIterator[World]:
+    async with Client([node], timeout_s=DEADLINE_S) as client:
+        yield World(client, node)
+
+
+@pytest.fixture(scope="session")
+def node_without_journals(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A node of 0.4.0, which refuses a request with a field that it does not know."""
+    (release,) = (one for one in RELEASES if str(one) == "0.4.0")
+    with closing(MixedCluster(tmp_path_factory.mktemp("released") / "cluster", nodes=1)) as cluster:
+        cluster.start_all(release.python)
+        cluster.wait_level(release.level)
+        yield cluster.addresses[1]
+
+
+def calls_so_far(cluster: Cluster) -> Counter[str]:
+    with urlopen(f"{cluster.http_url(1)}/metrics") as response:
+        found = re.findall(r'rpc_seconds_count\{[^}]*method="[^"]*?(\w+)"[^}]*\} (\d+)', response.read().decode())
+    return sum((Counter({method: int(count)}) for method, count in found), Counter())
+
+
+async def warning_of(flow: Flow) -> str:
+    await flow.notes()
+    return (await flow.execution()).journal.warning
+
+
+@rule("J1", "J3", "J5", "J8", "J9", "J10")
+@each_batch
+async def test_generated_flows_lose_and_double_no_work(interpreter: list[str], node: str, seeds: range) -> None:
+    if report := (await run_on_node(interpreter, node, seeds)).report():
+        pytest.fail(report)
+
+
+@rule("J1")
+async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
+    world: World, interpreter: list[str], one_node: Cluster
+) -> None:
+    names, child = [f"link{number}" for number in range(25)], world.define(ask("child"))
+    script = [action for name in names for action in (step(name), spawn(name, child.name), wait(), RESULTS)]
+    async with world.worker(interpreter):
+        calls, index = calls_so_far(one_node), one_node.status(1).applied_index
+        flow = await world.start("strict", ask("run"), *script)
+        assert await flow.notes() == ["run", *(note for name in names for note in (name, "child"))]
+        calls, entries = calls_so_far(one_node) - calls, one_node.status(1).applied_index - index
+    runs = flow.asked.count("run")
+    assert (calls["GetJournal"], calls["CheckWait"]) == (runs - 1, len(names) + runs - 1)
+    assert calls["SpawnChildren"] == calls["Claim"] + calls["Complete"] + calls["BulkChangeKeys"] == 2 * len(names)
+    assert calls["ListChildren"] <= len(names)
+    # A link takes about 11 entries. If each run repeated the earlier calls, those alone would take 36.
+    assert entries < 30 * len(names)
+
+
+@rule("J2")
+async def test_without_a_journal_only_the_calls_of_0_4_0_work(
+    interpreter: list[str], node_without_journals: str
+) -> None:
+    async def failure_of(flow: Flow) -> Execution | None:
+        execution = await flow.execution()
+        return execution if execution and execution.error else None
+
+    async with Client([node_without_journals], timeout_s=DEADLINE_S) as client:
+        world = World(client, node_without_journals)
+        async with world.worker(interpreter):
+            flow = await world.start(
+                "plain", block("parallel", step("a"), step("b")), spawn(""), PAY, GO, card=["declined"]
+            )
+            await flow.wake("go")
+            assert await flow.notes() == ["a", "b", "card", "go"], "the error was not recorded"
+            for handler, action in (("strict", step("a")), ("plain", PATCH), ("plain", wait("go", "stop"))):
+                flow = await world.start(handler, block("try", action, any=True, otherwise=[step("fallback")]))
+                assert "0.5.0" in (await eventually(lambda flow=flow: failure_of(flow), "a failure")).error
+                assert flow.asked == []
+
+
+@rule("J3", "J4", "J5")
+async def test_only_a_steps_own_error_leads_to_its_fallback(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter) as worker:
+        for handler in ("strict", "plain"):
+            flow = await world.start(handler, PAY, GO, card=["down", "declined"])
+            await flow.wake("go")
+            assert (await flow.notes(), flow.asked) == (["declined", "invoice", "go"], ["card", "card", "invoice"])
+            assert await flow.journal() == ["card FAILED handled", "invoice DONE", "WAIT DONE"]
+
+            flow = await world.start(handler, ask("run"), PAY, card=["snooze"], run=["", "broken"])
+            await flow.dead_letter()
+            assert await flow.journal() == ["card PENDING"]
+
+            flow = await world.start(handler, PAY_ANYHOW, step("ship"), card=["huge"])
+            assert ((await flow.dead_letter()).attempt, await flow.journal()) == (1, ["card RESULT_LOST"])
+            await flow.replay()
+            assert (await flow.notes(), flow.asked) == (["ship"], ["card", "ship"])
+
+        cancelled = await world.start("plain", ask("run"), PAY_ANYHOW, run=[answer := asyncio.Future()])
+        await eventually(lambda: cancelled.asked, "the handler")
+        await world.client.cancel_execution((await cancelled.execution()).id)
+        answer.set_result("")
+        assert ((await cancelled.dead_letter()).state, cancelled.asked) == ("CANCELLED", ["run"])
+
+        flow = await world.start("strict", step("slow"), PAY_ANYHOW, slow=["drain slow"])
+        await eventually(lambda: flow.asked, "the step")
+        await drain(worker)
+    assert (flow.asked, await flow.journal()) == (["slow"], ["slow DONE"])
+    (attempt,) = (await flow.execution()).attempts
+    assert (attempt.outcome, attempt.error_class) == ("SNOOZED", "raftsched.Shutdown")
+
+
+@rule("J6", "J7", "J8")
+async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, interpreter: list[str]) -> None:
+    async def changed(handler: str, before: list[Action], after: list[Action]) -> Flow:
+        flow = await world.start(handler, *before)
+        await flow.wake("go", after)
+        return flow
+
+    original, both = [step("reserve"), GO], block("parallel", step("a"), step("b"))
+    async with world.worker(interpreter) as worker:
+        for script in ([step("new"), *original], [GO, step("new")], []):
+            strict, plain = await asyncio.gather(*(changed(one, original, script) for one in ("strict", "plain")))
+            letter = await strict.dead_letter()
+            assert (letter.error_class, letter.attempt) == ("raftsched.JournalMismatch", 1)
+            assert "reserve" in letter.error.splitlines()[0]
+            strict.script = original
+            await strict.replay()
+            assert (await strict.notes(), strict.asked) == (["reserve", "go"], ["reserve"])
+            assert "reserve" in await warning_of(plain)
+            assert ("new" in plain.asked) == bool(script)
+
+        # A failed step is not required, but a run must not simply return before it.
+        for script, is_allowed in (([], False), ([step("other")], True)):
+            flow = await world.start("plain", step("finale", "last"), last=["broken"])
+            await flow.dead_letter()
+            flow.script = script
+            await flow.replay()
+            assert (not await warning_of(flow)) == is_allowed
+        await eventually(lambda: "finale" in worker.log(), "the warning is logged")
+
+        for before, after, notes in (
+            (original, [ask("end")], ["ended early"]),
+            ([step("old"), GO], [PATCH, GO, block("patch", step("late"), name="change")], ["old", "go"]),
+            ([GO], [GO, PATCH], ["go", "new"]),
+            ([PATCH, GO], [PATCH, GO], ["new", "go"]),
+            ([PATCH, GO], [step("new"), GO], ["new", "go"]),
+        ):
+            assert await (await changed("strict", before, after)).notes() == notes
+
+        flow = await world.start("strict", both, GO, a=[answer := asyncio.Future()], b=[answer])
+        await eventually(lambda: len(flow.asked) == 2, "both steps")
+        answer.set_result("")
+        await flow.wake("go", [GO])
+        assert await flow.notes() == ["go"], "concurrent steps are not required"
+
+        async def has_snoozed() -> bool:
+            return "run" in flow.asked and (await flow.execution()).state == "SNOOZED"
+
+        flow = await changed("strict", [PATCH, GO], [ask("run"), step("old"), GO])
+        await eventually(has_snoozed, "the older code has left the execution to a newer worker")
+        assert "old" not in flow.asked
+
+
+@rule("J9", "J10")
+async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: World, interpreter: list[str]) -> None:
+    async def with_failed_child(handler: str, *script: Action, **answers: list[str]) -> tuple[Flow, Flow]:
+        child = world.define(ask("child"), child=["refused"])
+        return await world.start(handler, spawn("", child.name), *script, **answers), child
+
+    async def is_child_replayed(handler: str, *script: Action) -> bool:
+        flow, child = await with_failed_child(handler, *script, oops=["broken"])
+        await flow.replay()
+        await flow.notes()
+        return len(child.asked) == 2
+
+    async def is_step_repeated(handler: str, *script: Action) -> bool:
+        flow = await world.start(handler, *script, card=["declined"], oops=["down"])
+        await flow.notes()
+        return flow.asked.count("card") == 2
+
+    async with world.worker(interpreter):
+        flow, _ = await with_failed_child("strict", wait(), step("next"))
+        letter = await flow.dead_letter()
+        assert (letter.error_class, "refused" in letter.error, flow.asked) == ("raftsched.ChildFailed", True, [])
+        for handler, script, warns in (
+            ("strict", [wait(allow=True)], False),
+            ("plain", [wait()], True),
+            ("plain", [wait(allow=True)], False),
+            ("plain", [wait(), CANCEL], False),
+            ("plain", [wait(), block("try", RESULTS)], False),
+        ):
+            flow, _ = await with_failed_child(handler, *script)
+            assert bool(await warning_of(flow)) == warns, script
+
+        caught = block("try", wait(), RESULTS, otherwise=[step("fallback")])
+        for is_reopened, script, if_strict, if_plain in (
+            (is_child_replayed, [wait(allow=True), step("next"), RESULTS], True, True),
+            (is_child_replayed, [caught, step("oops")], False, False),
+            (is_child_replayed, [caught, ask("oops")], False, True),
+            (is_child_replayed, [block("try", wait()), step("oops")], False, True),
+            (is_step_repeated, [PAY, step("oops")], False, False),
+            (is_step_repeated, [PAY, ask("oops")], False, True),
+            (is_step_repeated, [PAY, wait(), ask("oops")], False, False),
+        ):
+            found = await asyncio.gather(is_reopened("strict", *script), is_reopened("plain", *script))
+            assert found == [if_strict, if_plain], script
+
+        # A concurrent branch begins another step after this one has failed, and so seems to handle the failure.
+        branches = block("parallel", step("oops"), block("try", step("a"), step("b")))
+        failure, success = asyncio.Future(), asyncio.Future()
+        flow = await world.start("strict", branches, oops=[failure], a=[success])
+        await eventually(lambda: len(flow.asked) == 2, "both steps")
+        failure.set_result("down")
+
+        async def has_failed() -> bool:
+            return "oops FAILED" in await flow.journal()
+
+        await eventually(has_failed, "the error is recorded")
+        success.set_result("a")
+        assert (await flow.notes(), flow.asked[2:]) == (["oops", "a", "b"], ["b", "oops"])
