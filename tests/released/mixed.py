@@ -24,8 +24,8 @@ def each_release(*, by_default: tuple[Released, ...]) -> pytest.MarkDecorator:
 class MixedCluster(Cluster):
     """A cluster whose methods select a release by the path of its interpreter, such as `NEW` or `PREVIOUS.python`."""
 
-    def __init__(self, directory: Path, **settings: Any) -> None:
-        super().__init__(directory, session_ttl_ms=10_000, **settings)
+    def __init__(self, directory: Path, *, session_ttl_ms: int = 10_000, **settings: Any) -> None:
+        super().__init__(directory, session_ttl_ms=session_ttl_ms, **settings)
 
     def install(self, number: int, python: str, *options: str) -> None:
         """Makes the node run this release, with these options, from its next start on."""

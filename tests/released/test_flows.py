@@ -1,0 +1,88 @@
+"""Flows that began under 0.4.0 continue after an upgrade, and workers of both releases can take turns with one."""
+
+import asyncio
+
+import pytest
+
+from raftsched.client import Client
+from raftsched.model import levels
+from tests.conformance.builds import PROGRAMS
+from tests.conformance.flows.directed import World
+from tests.conformance.flows.scripts import RESULTS, block, drain, spawn, step, wait
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import RELEASES
+from tests.waiting import DEADLINE_S, eventually
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "0.4.0"], ids=str),
+    # A lease must outlast the restart of the only node.
+    pytest.mark.parametrize("cluster", [{"nodes": 1, "session_ttl_ms": 60_000}], indirect=True),
+]
+
+INTERPRETER = str(PROGRAMS / "flows.py")
+TIMEOUT = block("try", wait("late", ms=1), otherwise=[step("remind")])
+
+
+@pytest.mark.parametrize("upgrades_worker", [True, pytest.param(False, marks=pytest.mark.soak)])
+async def test_parents_that_wait_during_the_upgrade_continue(
+    cluster: MixedCluster, old: str, upgrades_worker: bool
+) -> None:
+    cluster.start_all(old)
+    cluster.wait_level(4)
+    async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
+        world = World(client, node)
+        quick, slow = world.define(step("quick")), world.define(step("slow"), wait("go"))
+        failing = world.define(step("child"), child=["refused"])
+        stages = [spawn("first", quick.name), wait(), RESULTS, spawn("second", slow.name), wait(), RESULTS]
+        async with world.worker([old, INTERPRETER]) as worker:
+            parent = await world.start("plain", step("a"), TIMEOUT, *stages, step("b"))
+            timed = await world.start("plain", step("a"), wait("go", ms=3_600_000), step("b"))
+            dead = await world.start("plain", step("a"), spawn("", failing.name), wait(), RESULTS)
+            busy = await world.start("plain", step("a"), wait("go"), step("b"), a=[answer := asyncio.Future()])
+            await eventually(lambda: slow.asked and busy.asked, "the last child and the step have begun")
+            await asyncio.gather(slow.waits_for("go"), parent.waits_for(""), timed.waits_for("go"), dead.dead_letter())
+            # The step of `busy` begins at level 4, and ends at level 5.
+            await asyncio.to_thread(cluster.replace, 1, NEW)
+            await asyncio.to_thread(cluster.wait_level, levels.HIGHEST)
+            answer.set_result("a")
+            await busy.waits_for("go")
+            await drain(worker)
+
+        if upgrades_worker:
+            # This flow has passed the patch, although its journal cannot show it.
+            timed.script = [block("patch", step("wrong"), name="change"), *timed.script]
+        await parent.signal("late")
+        await asyncio.gather(slow.signal("go"), timed.signal("go"), busy.signal("go"), dead.replay())
+        async with world.worker([NEW if upgrades_worker else old, INTERPRETER]):
+            assert await parent.notes() == ["a", "timeout", "remind", "quick", "slow", "go", "b"]
+            assert (parent.asked, quick.asked, slow.asked) == (["a", "remind", "b"], ["quick"], ["slow"])
+            assert (await dead.notes(), dead.asked) == (["a", "child"], ["a"])
+            for flow in (timed, busy):
+                assert (await flow.notes(), flow.asked) == (["a", "go", "b"], ["a", "b"])
+        assert (await parent.journal())[:4] == ["a DONE", "WAIT TIMED_OUT handled", "remind DONE", "first DONE"]
+        assert [(await flow.execution()).journal.warning for flow in (parent, timed, dead, busy)] == [""] * 4
+
+
+async def test_an_execution_alternates_between_the_workers_of_two_releases(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(NEW)
+    cluster.wait_level(levels.HIGHEST)
+    turns = {"first": old, "second": NEW, "third": old, "fourth": NEW}
+    async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
+        world = World(client, node)
+        child = world.define(step("child"))
+        stages = [one for name in turns for one in (step(name), spawn(name, child.name), wait(), RESULTS, wait(name))]
+        flow = await world.start("plain", TIMEOUT, *stages, second=["down"], third=["down"])
+        for name, python in turns.items():
+            async with world.worker([python, INTERPRETER]) as worker:
+                await flow.waits_for(name)
+                await flow.signal("late")
+                if name == "fourth":
+                    await flow.signal(name)
+                    notes = await flow.notes()
+                await drain(worker)
+            await flow.signal(name)
+        assert notes == ["timeout", "remind", *(note for name in turns for note in (name, "child", name))]
+        # Only the two steps that have raised run again.
+        assert flow.asked == ["remind", "first", "second", "second", "third", "third", "fourth"]
+        assert (len(child.asked), (await flow.execution()).journal.warning) == (len(turns), "")
