@@ -1,10 +1,11 @@
-"""Simulated handlers that spawn children and wait, and the clients that start, signal, cancel and replay their trees.
+"""Simulated handlers with steps, spawns and waits, and the clients that start, signal, cancel and replay their trees.
 
 The usual accounting knows only the jobs that clients create, so seeds with trees use `checks/tree_watch.py` instead.
 """
 
 import asyncio
 import random
+import sys
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
@@ -14,16 +15,18 @@ from unittest import mock
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import JobStateForbids, LeaseOver, RaftschedError
+from raftsched.model.errors import ExecutionNotFound, JobStateForbids, KeyNotOwned, LeaseOver, RaftschedError
 from raftsched.model.retry import WAITING_CLASS
 from raftsched.state.commands import family_work
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store.executions.families import TO_WALK
-from raftsched.v1 import child_pb2, execution_pb2, job_pb2
+from raftsched.v1 import child_pb2, dedup_pb2, execution_pb2, job_pb2
+from raftsched.v1.child_pb2 import JournalEntry
 from tests.sim.actors.client import NoResponse, SimClient
 from tests.sim.actors.worker import SimWorker
 from tests.sim.actors.worker_state import LeasedExecution, Result
+from tests.sim.checks.journal_watch import identity_of, is_settled
 from tests.sim.checks.tree_watch import Origin, TreeWatch
 from tests.sim.world.calls import CallResult
 from tests.sim.world.timeline import MILLISECOND_US, Violation
@@ -34,7 +37,8 @@ _LEAVES = ("quick", "quick", "quick", "slow", "moody")
 _DEPTH = 2
 _WALK_EVERY_ENTRIES = 8
 _UNKNOWN_OUTCOMES = ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED")
-# Yields requests of ChildService and receives their responses. It returns "returns", "fails" or "suspends".
+_DEDUP_METHODS = {"Claim": "claim", "Complete": "complete"}
+# Yields requests and receives their responses. It returns "returns", "fails" or "suspends".
 Handler = Generator[Message, Any, str]
 
 
@@ -76,7 +80,18 @@ class TreeWorker(SimWorker):
         """Runs one or two stages. A job has the same waits in each attempt, but never the same lists."""
         script, depth = random.Random(leased.job_id), Origin.parse(leased.payload).depth
         lease = {"execution_id": leased.execution, "token": leased.token}
+        settled = yield from self._read_journal(leased)
+        # The outcomes that this run has got since its last spawn. The next spawn makes them final.
+        outcomes: list[JournalEntry] = []
         for spawn in range(1, script.randint(1, 2) + 1):
+            calls, has_fallback = script.randint(0, 2), script.random() < 0.7
+            for repeat in range(calls):
+                step = JournalEntry(type=child_pb2.JOURNAL_ENTRY_TYPE_STEP, name=str(spawn), repeat=repeat)
+                outcomes.append(settled.get(identity_of(step)) or (yield from self._step(leased, step)))
+                if outcomes[-1].outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+                    break
+                if not (has_fallback and outcomes[-1].outcome == child_pb2.JOURNAL_OUTCOME_FAILED):
+                    return "fails"
             for page in self._pages(leased, spawn, depth + 1):
                 if page.offset and self._rng.random() < 0.15:
                     self._ledger.count("interrupted uploads")
@@ -84,6 +99,8 @@ class TreeWorker(SimWorker):
                 if (response := (yield page)).spawn:
                     break
             self._watch.sizes[leased.job_id, spawn].add(response.count)
+            while outcomes and leased.has_journal:
+                self._watch.journals.settle(leased.job_id, outcomes.pop(), response.index)
             kind = script.choice(("all", "all", "fail fast", "none", "cancel", *["signal"] * 3 * (depth == 0)))
             if kind == "cancel":
                 yield child_pb2.CancelChildrenRequest(**lease, spawn=spawn)
@@ -95,6 +112,8 @@ class TreeWorker(SimWorker):
                 wait.signal, wait.repeat, wait.timeout.seconds = SIGNAL, spawn, 10
             else:
                 wait.after_spawn, wait.through_spawn, wait.fail_fast = spawn - 1, spawn, kind == "fail fast"
+            if leased.has_journal:
+                wait.strict = True
             response = yield wait
             self._ledger.count(f"{wait.signal or 'children'} {child_pb2.WaitOutcome.Name(response.outcome)}")
             if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
@@ -102,7 +121,42 @@ class TreeWorker(SimWorker):
                 return "suspends"
             if wait.signal and response.outcome == child_pb2.WAIT_OUTCOME_DONE and int(response.value) != leased.job_id:
                 raise Violation(f"job {leased.job_id} got the signal of job {response.value}")
+            outcomes.append(response.entry)
         return "returns"
+
+    def _read_journal(self, leased: LeasedExecution) -> Generator[Message, Any, dict[object, JournalEntry]]:
+        """Returns the settled entries by identity."""
+        if not leased.journal_entries:
+            return {}
+        response = yield child_pb2.GetJournalRequest(execution_id=leased.execution, token=leased.token)
+        if len(response.entries) < leased.journal_entries:
+            raise Violation(f"execution {leased.execution} has {leased.journal_entries} entries, but reads {response}")
+        self._watch.journals.check_read(leased.job_id, response)
+        if any(entry.handled for entry in response.entries):
+            self._ledger.count("reads of handled failures")
+        return {identity_of(entry): entry for entry in response.entries if is_settled(entry)}
+
+    def _step(self, leased: LeasedExecution, entry: JournalEntry) -> Generator[Message, Any, JournalEntry]:
+        """Gives the entry an outcome that no other run would give it, or none if the step cannot be recorded."""
+        fields = {"key": f"{leased.job_id}@{leased.scheduled_for_ms}/step/{entry.name}", "token": leased.token}
+        if leased.has_journal:
+            fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat)
+        response = yield dedup_pb2.ClaimRequest(**fields, execution_id=leased.execution, keep_while_unfinished=True)
+        completion = dedup_pb2.CompleteRequest(**fields)
+        if response.completed:
+            entry.outcome, entry.value = child_pb2.JOURNAL_OUTCOME_DONE, response.result
+        elif response.claimed and self._rng.random() < 0.6:
+            entry.outcome = child_pb2.JOURNAL_OUTCOME_DONE
+            entry.value = completion.result = b"%d" % leased.token
+            response = yield completion
+        elif response.claimed and leased.has_journal:
+            entry.outcome = child_pb2.JOURNAL_OUTCOME_FAILED
+            entry.error.message = completion.step.error.message = f"declined under {leased.token}"
+            yield completion
+        if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+            # A step from before level 5 enters the journal only when a later run calls it.
+            self._watch.journals.settle(leased.job_id, entry, response.index if leased.has_journal else sys.maxsize)
+        return entry
 
     def _pages(self, leased: LeasedExecution, spawn: int, depth: int) -> list[child_pb2.SpawnChildrenRequest]:
         rng = self._rng
@@ -134,12 +188,13 @@ class TreeWorker(SimWorker):
                 self._advance(leased, handler, found.response)
             elif found.error is None or found.error.code.name in _UNKNOWN_OUTCOMES:
                 self._soon(200 * MILLISECOND_US, partial(self._request, leased, handler, request))
-            elif isinstance(found.error, LeaseOver | JobStateForbids):
+            elif isinstance(found.error, LeaseOver | JobStateForbids | KeyNotOwned | ExecutionNotFound):
                 self._leave(leased, "fails")
             else:
                 raise Violation(f"a call of execution {leased.execution} was refused: {found.error!r}")
 
-        call = partial(self._handler_calls.call, request.DESCRIPTOR.name.removesuffix("Request"), request)
+        method = request.DESCRIPTOR.name.removesuffix("Request")
+        call = partial(self._handler_calls.call, _DEDUP_METHODS.get(method, method), request)
         call(on_response)
         if self._rng.random() < 0.2:
             self._soon(self._rng.choice((1, 30, 200, 1_000)) * MILLISECOND_US, partial(call, lambda _: None))

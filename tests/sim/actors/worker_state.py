@@ -29,6 +29,8 @@ class LeasedExecution:
     upstreams: list[int] = field(default_factory=list)
     # For the "once" handler: whether the dedup key is completed.
     is_done: bool = False
+    has_journal: bool = False
+    journal_entries: int = 0
 
     @property
     def key(self) -> str:
@@ -162,6 +164,8 @@ def executions_of(batch: worker_pb2.LeaseBatch, kinds: list[worker_pb2.JobKind])
             (batch.payloads[at] if batch.payloads else b"").decode(),
             kind.max_attempts,
             upstreams=upstreams.get(execution, []),
+            has_journal=batch.has_journals,
+            journal_entries=batch.journal_entries.get(execution, 0),
         )
         found.append(leased)
     return found

@@ -13,6 +13,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import child_pb2
 from tests.sim.checks.accounting import OVER
 from tests.sim.checks.final_checks import StateView
+from tests.sim.checks.journal_watch import JournalWatch
 from tests.sim.checks.ledger import Ledger
 from tests.sim.world.timeline import Violation
 
@@ -43,6 +44,7 @@ class TreeWatch:
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
+        self.journals = JournalWatch()
         # By (execution, token): the wait that had the outcome SUSPEND.
         self.waits: dict[tuple[int, int], child_pb2.CheckWaitRequest] = {}
         # By (parent job, spawn): the sizes that SpawnChildren has returned.

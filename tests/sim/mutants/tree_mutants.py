@@ -5,7 +5,7 @@ from typing import Any
 from unittest import mock
 
 from raftsched.state.rules.children import waiting
-from raftsched.store.executions import families, trees
+from raftsched.store.executions import families, journals, trees
 
 
 def forgets_an_early_wake_up() -> AbstractContextManager[Any]:
@@ -22,6 +22,11 @@ def forgets_an_early_wake_up() -> AbstractContextManager[Any]:
 def forgets_the_key_of_a_spawn() -> AbstractContextManager[Any]:
     """A repeated call or a later attempt creates its list again."""
     return mock.patch.object(families, "spawn_of_key", return_value=None)
+
+
+def leaves_a_failure_unhandled() -> AbstractContextManager[Any]:
+    """A step can run again although the handler has gone on to its fallback."""
+    return mock.patch.object(journals, "unhandled", return_value=[])
 
 
 def leases_below_a_cancel() -> AbstractContextManager[Any]:

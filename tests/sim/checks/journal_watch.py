@@ -1,0 +1,49 @@
+"""Checks that a settled outcome never changes, by the responses that handlers get."""
+
+from collections import defaultdict
+from typing import NamedTuple
+
+from raftsched.v1 import child_pb2
+from raftsched.v1.child_pb2 import JournalEntry
+from tests.sim.world.timeline import Violation
+
+
+class _Settled(NamedTuple):
+    # A log index at which the outcome was settled already.
+    since_index: int
+    outcome: tuple[object, ...]
+
+
+def identity_of(entry: JournalEntry) -> tuple[object, ...]:
+    return entry.type, entry.name, entry.repeat, entry.through_spawn, entry.fail_fast, *entry.signals
+
+
+def is_settled(entry: JournalEntry) -> bool:
+    return entry.handled or entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE
+
+
+def _outcome_of(entry: JournalEntry) -> tuple[object, ...]:
+    return child_pb2.JournalOutcome.Name(entry.outcome), entry.value, entry.error.message, *entry.failed_spawns
+
+
+class JournalWatch:
+    """The outcomes that must be final, by job and identity. Every simulated replay continues its journal."""
+
+    def __init__(self) -> None:
+        self._settled: defaultdict[int, dict[tuple[object, ...], _Settled]] = defaultdict(dict)
+
+    def settle(self, job: int, entry: JournalEntry, index: int) -> None:
+        """Notes a confirmed success, or a failure after which the cluster has confirmed another call of the run."""
+        first = self._settled[job].setdefault(identity_of(entry), _Settled(index, _outcome_of(entry)))
+        if first.outcome != _outcome_of(entry):
+            raise Violation(f"a settled outcome has changed: job {job} had {first.outcome}, and now has {entry}")
+
+    def check_read(self, job: int, response: child_pb2.GetJournalResponse) -> None:
+        if len({*map(identity_of, response.entries)}) < len(response.entries):
+            raise Violation(f"the journal of job {job} has a call twice: {response}")
+        settled = {identity_of(entry): entry for entry in response.entries if is_settled(entry)}
+        for identity, known in self._settled[job].items():
+            if known.since_index <= response.index and identity not in settled:
+                raise Violation(f"a settled outcome is open again: job {job} had {identity}, and now has {response}")
+        for entry in settled.values():
+            self.settle(job, entry, response.index)
