@@ -5,6 +5,7 @@ from django.apps import AppConfig, apps
 from django.core import checks
 from django.utils.module_loading import autodiscover_modules
 
+from raftsched.client.flows import transactions
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
@@ -19,10 +20,12 @@ class RaftschedConfig(AppConfig):
     verbose_name = "raftsched"
 
     def ready(self) -> None:
-        # The import is late because `sending` imports the outbox's model, which needs the app registry.
+        # The imports are late because they load the outbox's model, which needs the app registry.
         from raftsched.django.sending import TransactionSender
+        from raftsched.django.steps import StepTransactions
 
         install()
+        transactions.installed = StepTransactions()
         chosen = settings()
         app.addresses = chosen_addresses(chosen.nodes)
         app.namespace = chosen.namespace

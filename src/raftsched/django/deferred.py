@@ -5,16 +5,17 @@ import enum
 import logging
 import uuid
 import weakref
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, cast
 
 from django.db import Error
 from django.db.models import Max, QuerySet
 
-from raftsched.client.tasks.delivery import deliver_together
+from raftsched.client.tasks.delivery import Deliverable, deliver_together
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.django.models import OutboxRow
-from raftsched.django.outbox import all_rows
+from raftsched.django.outbox import all_rows, due_at
 from raftsched.django.settings import settings
 from raftsched.django.transactions import Transaction
 
@@ -36,12 +37,12 @@ class _State(enum.Enum):
 
 
 class _Send:
-    """A send that waits for one or more transactions, and is in the Batch of each.
+    """A send or signal that waits for one or more transactions, and is in the Batch of each.
 
     It leaves WAITING once: for DROPPED at the first rollback, or for DONE at the last commit.
     """
 
-    def __init__(self, outgoing: Outgoing, rows: Sequence[dict[str, Any]], commits_left: int) -> None:
+    def __init__(self, outgoing: Deliverable, rows: Sequence[dict[str, Any]], commits_left: int) -> None:
         self.outgoing = outgoing
         # The columns of its outbox rows; empty without the outbox.
         self.rows = rows
@@ -54,34 +55,63 @@ class _Send:
         self.after_id = 0
 
 
+@dataclass(slots=True)
+class _Step:
+    """A handler's step that has written in one or more transactions, and is in the Batch of each."""
+
+    on_commit: Callable[[], None]
+    on_rollback: Callable[[], None]
+    # It never reaches 0 after a rollback.
+    commits_left: int
+
+
 # The sends by request id, for as long as a Batch has them.
 _sends: weakref.WeakValueDictionary[str, _Send] = weakref.WeakValueDictionary()
 
 
-def defer(outgoing: Outgoing, rows: Sequence[dict[str, Any]], transactions: Sequence[Transaction]) -> bool:
+def defer(outgoing: Deliverable, rows: Sequence[dict[str, Any]], transactions: Sequence[Transaction]) -> bool:
     """Makes the send wait for the transactions. Returns False if other threads have just ended all of them."""
+    with _open_batches(transactions) as batches:
+        send = _sends[outgoing.request_id] = _Send(outgoing, rows, len(batches))
+        for batch in batches:
+            batch.add(send)
+    return bool(batches)
+
+
+def defer_step(
+    on_commit: Callable[[], None], on_rollback: Callable[[], None], transactions: Sequence[Transaction]
+) -> bool:
+    """Makes a step's completion wait for the transactions. Returns False if none is open."""
+    with _open_batches(transactions) as batches:
+        step = _Step(on_commit, on_rollback, len(batches))
+        for batch in batches:
+            batch.add_step(step)
+    return bool(batches)
+
+
+@contextlib.contextmanager
+def _open_batches(transactions: Sequence[Transaction]) -> Iterator[list["Batch"]]:
+    """Yields the batches of the transactions that are still open, and keeps those from ending meanwhile."""
     with contextlib.ExitStack() as locks:
         for transaction in sorted(transactions, key=id):
             locks.enter_context(transaction.lock)
         still_open = [transaction for transaction in transactions if transaction.is_open]
-        send = _sends[outgoing.request_id] = _Send(outgoing, rows, len(still_open))
         for transaction in still_open:
             if transaction.pending is None:
                 transaction.pending = Batch(transaction)
-            cast("Batch", transaction.pending).add(send)
-    return bool(still_open)
+        yield [cast("Batch", transaction.pending) for transaction in still_open]
 
 
 def waiting_send(request_id: str) -> Outgoing | None:
     """Returns the send with this request id, if it waits for a commit in this process."""
     send = _sends.get(request_id)
-    return send.outgoing if send is not None and send.state is _State.WAITING else None
+    return send.outgoing if send and send.state is _State.WAITING and isinstance(send.outgoing, Outgoing) else None
 
 
 class Batch:
-    """The sends of one transaction. Implements the Pending protocol of `transactions.py`.
+    """The sends and steps of one transaction. Implements the Pending protocol of `transactions.py`.
 
-    They are delivered by an on_commit callback that the first send registers, so that later callbacks can read their
+    Sends are delivered by an on_commit callback that the first one registers, so that later callbacks can read their
     job ids. If an earlier callback raises, `finish` delivers them instead. Failures are raised only by `finish`,
     because Django would drop the callbacks after one that raises. A manual transaction (one with autocommit off) gets
     no callback, because Django would not run the callback until autocommit is on again.
@@ -92,14 +122,16 @@ class Batch:
         self._is_manual = transaction.is_manual
         self._awaits_capture = transaction.awaits_capture
         self._sends: list[_Send] = []
+        # Each step, with the number of sends and steps before it.
+        self._steps: list[tuple[int, _Step]] = []
         # The number of leading sends whose `commits_left` has already been decremented for this transaction.
         self._committed = 0
         # Dropped sends whose rows are in the outbox already.
         self._to_delete: list[_Send] = []
-        self._failed: list[tuple[Outgoing, Exception]] = []
+        self._failed: list[tuple[Deliverable, Exception]] = []
 
     def __len__(self) -> int:
-        return len(self._sends)
+        return len(self._sends) + len(self._steps)
 
     def add(self, send: _Send) -> None:
         # Normally only the first send registers a callback. In a TestCase without `simulated_commits` every send does,
@@ -109,7 +141,13 @@ class Batch:
             self._connection.on_commit(self._on_commit)
         self._sends.append(send)
 
+    def add_step(self, step: _Step) -> None:
+        self._steps.append((len(self), step))
+
     def roll_back_to(self, count: int) -> None:
+        while self._steps and self._steps[-1][0] >= count:
+            self._steps.pop()[1].on_rollback()
+        count -= len(self._steps)
         for send in self._sends[count:]:
             if send.state is _State.WAITING:
                 send.state = _State.DROPPED
@@ -146,7 +184,13 @@ class Batch:
         # through the outbox.
         if not self._awaits_capture or settings().outbox:
             self._commit()
-        self._report(may_raise=may_raise)
+        try:
+            for _, step in self._steps:
+                step.commits_left -= 1
+                if not step.commits_left:
+                    step.on_commit()
+        finally:
+            self._report(may_raise=may_raise)
 
     def _on_commit(self) -> None:
         self._commit()
@@ -169,7 +213,7 @@ class Batch:
             try:
                 _write([send for send in for_outbox if not send.claim])
                 for rows in _rows_set_aside([send for send in for_outbox if send.claim]):
-                    rows.update(due_ms=0, claim=None, error=None)
+                    rows.update(due_ms=due_at(0), claim=None, error=None)
             except Error as error:
                 self._failed += [(send.outgoing, error) for send in for_outbox]
 
@@ -201,6 +245,8 @@ def _rows_set_aside(sends: Sequence[_Send]) -> Iterator[QuerySet[OutboxRow]]:
         yield all_rows().filter(id__gt=after_id, claim__in=[send.claim for send in some])
 
 
-def _describe(outgoing: Outgoing) -> str:
+def _describe(outgoing: Deliverable) -> str:
+    if not isinstance(outgoing, Outgoing):
+        return f"the signal {outgoing.request.signal!r} to {outgoing.handler}"
     handlers = ", ".join(sorted({str(spec.handler) for spec in outgoing.specs}))
     return f"{handlers} (request id {outgoing.request_id})"

@@ -19,7 +19,7 @@ from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_b
 P = ParamSpec("P")
 R = TypeVar("R")
 
-JOB_SETTINGS = ("retry", "run_timeout")
+JOB_SETTINGS = ("retry", "run_timeout", "strict")
 # The lowest Django priority (-100 to 100) that maps to each raftsched priority from 1 to 9; -100 maps to 0. The steps
 # are finer near Django's default of 0, where most users choose their values.
 _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
@@ -27,10 +27,11 @@ _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftschedTask(Task):  # type: ignore[type-arg]
-    """A task that also accepts the job settings `retry` and `run_timeout`."""
+    """A task that also accepts the job settings `retry` and `run_timeout`, and `strict` for its handler."""
 
     retry: RetryPolicy | None = None
     run_timeout: timedelta | float | None = None
+    strict: bool | None = None
 
 
 def job_name(result_id: str) -> str:

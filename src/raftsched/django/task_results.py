@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
+from raftsched.client import errors
 from raftsched.client.errors import JobFailed
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS
-from raftsched.client.values import Attempt, AttemptOutcome, Execution, ExecutionState, Job, JobState
+from raftsched.client.values import Attempt, AttemptOutcome, ExecutionState, Job, JobState
 from raftsched.django.application import app
 from raftsched.django.task_api import TaskError, TaskResult, TaskResultStatus
 from raftsched.django.task_jobs import project_time
@@ -37,7 +39,7 @@ def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
             result.errors.append(_job_failed("The job was cancelled."))
         return
     execution = app.client.get_execution(job.last_execution_id, linearizable=True)
-    fill_attempts(result, execution)
+    fill_attempts(result, execution.attempts)
     set_fields(result, status=_STATUSES.get(execution.state, TaskResultStatus.READY))
     if result.is_finished:
         set_fields(result, finished_at=project_time(execution.end_time))
@@ -49,17 +51,18 @@ def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
         result.errors.append(_job_failed(execution.error))
 
 
-def fill_attempts(result: TaskResult[..., Any], execution: Execution) -> None:
+def fill_attempts(result: TaskResult[..., Any], attempts: Sequence[Attempt]) -> None:
     """Fills in the attempts.
 
     The cluster keeps only an execution's last ten attempts. Older ones appear with an empty worker id and no error.
     """
-    counted = [attempt for attempt in execution.attempts if attempt.outcome not in _UNCOUNTED]
-    workers = {attempt.number: attempt.worker for attempt in counted}
+    counted = [attempt for attempt in attempts if attempt.outcome not in _UNCOUNTED]
+    # Only the first number is used, because the numbers start again from 1 after a step, a spawn or a wait.
+    forgotten = counted[0].number - 1 if counted else 0
     begun = [project_time(attempt.start_time or attempt.lease_time) for attempt in counted]
     set_fields(
         result,
-        worker_ids=[workers.get(number, "") for number in range(1, max(workers, default=0) + 1)],
+        worker_ids=[""] * forgotten + [attempt.worker for attempt in counted],
         errors=[_error(attempt) for attempt in counted if attempt.outcome in _FAILURES],
         started_at=begun[0] if begun else None,
         last_attempted_at=begun[-1] if begun else None,
@@ -70,6 +73,8 @@ def _error(attempt: Attempt) -> TaskError:
     name = attempt.error_class or "Exception"
     if name == RUN_TIMEOUT_CLASS or attempt.outcome is AttemptOutcome.TIMED_OUT:
         name = "TimeoutError"
+    elif name.startswith("raftsched.") and hasattr(errors, own := name.removeprefix("raftsched.")):
+        name = f"{errors.__name__}.{own}"
     return TaskError(exception_class_path=name if "." in name else f"builtins.{name}", traceback=attempt.error)
 
 

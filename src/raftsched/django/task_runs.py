@@ -16,6 +16,7 @@ from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import report_of
 from raftsched.client.messages.results import JsonResult, encode_result
 from raftsched.client.outcomes import PermanentError
+from raftsched.client.values import AttemptOutcome
 from raftsched.django.application import app
 from raftsched.django.connections import snooze_for_outage
 from raftsched.django.task_api import (
@@ -38,12 +39,22 @@ _tasks: dict[str, Task[..., Any]] = {}
 _lock = threading.Lock()
 
 
+class _TaskContext(TaskContext):  # type: ignore[type-arg]
+    """A context whose `attempt` returns to 1 when the cluster resets the attempts during the run."""
+
+    _context: Context
+
+    @property
+    def attempt(self) -> int:
+        return self._context.attempt
+
+
 def register(task: Task[..., Any]) -> None:
     """Registers the task as a handler. Raises InvalidField if its path is not a valid handler name."""
     path = task.module_path
     with _lock:
         if path not in _tasks:
-            app.handler(path)(_run)
+            app.handler(path, strict=bool(job_setting(task, "strict")))(_run)
         if path not in _tasks or _tasks[path].func is not task.func:
             _tasks[path] = task
 
@@ -72,9 +83,10 @@ def _run(context: Context, payload: bytes) -> bytes:
     result = _started(context, payload)
     task, sender = result.task, type(result.task.get_backend())
     signals.task_started.send_robust(sender, task_result=result)
-    first = [TaskContext(task_result=result)] if task.takes_context else []
+    first = [_task_context(result, context)] if task.takes_context else []
     try:
-        value, encoded = _as_json(task.call(*first, *result.args, **result.kwargs))
+        with context.concluding():
+            value, encoded = _as_json(task.call(*first, *result.args, **result.kwargs))
     except BaseException as error:
         snooze_for_outage(context, error)
         if _outcome_counts(context) and _is_last_failure(context, task, error):
@@ -89,6 +101,13 @@ def _run(context: Context, payload: bytes) -> bytes:
         set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         signals.task_finished.send_robust(sender, task_result=result)
     return encoded
+
+
+def _task_context(result: TaskResult[..., Any], context: Context) -> TaskContext[..., Any]:
+    task_context = _TaskContext(task_result=result)
+    # The class is frozen.
+    vars(task_context)["_context"] = context
+    return task_context
 
 
 def _outcome_counts(context: Context) -> bool:
@@ -107,8 +126,7 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
     if context.attempt > 1:
         _fill_earlier_attempts(result, context)
     # Django derives the attempt's number from the length of `worker_ids`, so an unknown worker gets an empty id.
-    earlier_workers = result.worker_ids[: context.attempt - 1]
-    earlier_workers += [""] * (context.attempt - 1 - len(earlier_workers))
+    earlier_workers = ([""] * (context.attempt - 1) + result.worker_ids)[1 - context.attempt :]
     now = timezone.now()
     set_fields(
         result,
@@ -123,7 +141,8 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
 def _fill_earlier_attempts(result: TaskResult[..., Any], context: Context) -> None:
     """Adds the execution's earlier attempts to `result`. A failure to read them from the cluster is only logged."""
     try:
-        fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
+        execution = app.client.get_execution(context.execution_id, linearizable=True)
+        fill_attempts(result, [one for one in execution.attempts if one.outcome is not AttemptOutcome.UNSPECIFIED])
     except RaftschedError as error:
         # The role `worker` may not read executions, so a denial is normal.
         level = logging.DEBUG if isinstance(error, PermissionDenied) else logging.WARNING

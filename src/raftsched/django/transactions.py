@@ -34,7 +34,7 @@ _begun: ContextVar[tuple["Transaction", ...]] = ContextVar("raftsched_transactio
 
 
 class Pending(Protocol):
-    """The sends that wait for one transaction, oldest first."""
+    """The sends that wait for one transaction, oldest first. The completion of a handler's step counts as one."""
 
     def __len__(self) -> int: ...
 

@@ -42,7 +42,8 @@ def check_signal(outgoing: OutgoingSignal) -> None:
 def signal_row(outgoing: OutgoingSignal) -> dict[str, Any]:
     """Returns the column values of the signal's row. Raises InvalidField."""
     check_signal(outgoing)
-    if isinstance(receiver := outgoing.receiver, tuple):
+    # A handle that a step has stored has no specs. If it has no job id either, `addressed` raises NotSentYet.
+    if isinstance(receiver := outgoing.receiver, tuple) and receiver[0].specs:
         send, position = receiver
         lookup = job_pb2.GetJobRequest()
         lookup.created_by.namespace = send.specs[position].namespace

@@ -1,0 +1,172 @@
+"""A handler's steps agree with its transactions, and a task of `django.tasks` agrees with its journal."""
+
+import contextlib
+import logging
+from functools import partial
+
+from asgiref.sync import async_to_sync
+from django.conf import settings
+from django.db import transaction
+from django.test import TestCase, TransactionTestCase
+
+from raftsched.client import RetryPolicy, current_context
+from raftsched.django import app
+from raftsched.django.task_api import signals
+from raftsched.django.task_jobs import RaftschedTask
+from raftsched.testing import LocalCluster
+from tests.shop.models import Order
+from tests.shop.tasks import ship
+
+
+def write(database="default"):
+    return Order.objects.using(database).create().id
+
+
+def fail():
+    raise ZeroDivisionError
+
+
+class Steps:
+    databases = "__all__"
+
+    def setUp(self):
+        logging.disable()
+        self.addCleanup(logging.disable, logging.NOTSET)
+
+    def finished(self, handler, *, strict=False):
+        name = f"steps-{len(app.handler_names)}"
+        app.handler(name, strict=strict)(handler)
+        with LocalCluster(app, raise_errors=False) as cluster:
+            job = cluster.client.create(name)
+            cluster.advance(60)
+            self.shipped = len(cluster.sent(ship))
+            return cluster.client.get_execution(cluster.client.get(job.id).last_execution_id)
+
+    def test_only_steps_that_have_written_are_rolled_back(self):
+        runs, charges, callbacks = [], [], []
+
+        def handler(ctx):
+            runs.append(None)
+            with transaction.atomic():
+                ctx.step("row", write)
+                ctx.step("card", lambda: charges.append(Order.objects.count()))
+                ctx.step("send", ship.send, 1)
+                ctx.step("callback", transaction.on_commit, partial(callbacks.append, len(runs)))
+                if len(runs) == 1:
+                    fail()
+            if len(runs) == 2:
+                fail()
+
+        execution = self.finished(handler)
+        assert (execution.state, len(runs)) == ("SUCCEEDED", 3)
+        assert (Order.objects.count(), charges, self.shipped, callbacks) == (1, [1], 1, [2])
+        assert "the step 'row', which is inside atomic()" in execution.journal.warning
+
+    def test_a_step_of_a_rolled_back_savepoint_runs_again(self):
+        def handler(ctx):
+            with transaction.atomic():
+                ctx.step("kept", write)
+                if ctx.attempt == 1:
+                    with contextlib.suppress(ZeroDivisionError), transaction.atomic():
+                        ctx.step("block", write)
+                        fail()
+                ctx.step("block", write)
+                savepoint = transaction.savepoint()
+                ctx.step("manual", write)
+                if ctx.attempt == 1:
+                    transaction.savepoint_rollback(savepoint)
+                    transaction.on_commit(fail)
+
+        assert (self.finished(handler).state, Order.objects.count()) == ("SUCCEEDED", 3)
+
+    def test_a_coroutine_in_a_transaction_is_covered_by_it(self):
+        async def create():
+            return (await Order.objects.acreate()).id
+
+        def handler(ctx):
+            with transaction.atomic():
+                async_to_sync(ctx.step_async)("row", create)
+                if ctx.attempt == 1:
+                    fail()
+
+        assert (self.finished(handler).state, Order.objects.count()) == ("SUCCEEDED", 1)
+
+    def test_a_write_to_another_database_counts_at_once(self):
+        def handler(ctx):
+            with transaction.atomic():
+                ctx.step("row", write, "archive")
+                fail()
+
+        assert (self.finished(handler).state, Order.objects.using("archive").count()) == ("DEAD_LETTER", 1)
+
+    def test_a_stored_handle_of_the_outbox_has_no_job(self):
+        with self.settings(RAFTSCHED={"OUTBOX": True}):
+            execution = self.finished(lambda ctx: ctx.step("send", ship.send, 1).signal("go"))
+        assert execution.error_class.endswith("NotSentYet")
+
+    def test_a_strict_handler_opens_its_transactions_inside_steps(self):
+        for call in (lambda ctx: ctx.step("row", write), lambda ctx: ctx.spawn([]), lambda ctx: ctx.wait(signal="a")):
+            execution = self.finished(transaction.atomic(call), strict=True)
+            assert (execution.state, execution.attempt) == ("DEAD_LETTER", 1)
+            assert "open the transaction inside a step's function" in execution.error
+        execution = self.finished(lambda ctx: ctx.step("row", transaction.atomic(write)), strict=True)
+        assert (execution.state, Order.objects.count()) == ("SUCCEEDED", 1)
+
+
+class WithCommits(Steps, TransactionTestCase):
+    pass
+
+
+class InTheTransactionOfATest(Steps, TestCase):
+    pass
+
+
+attempts_seen = []
+
+
+def stages(context):
+    def shaky():
+        attempts_seen.append(context.attempt)
+        if context.attempt == 1:
+            fail()
+
+    for name in "ab":
+        current_context().step(name, shaky)
+
+
+def returns_early(context):
+    if context.attempt == 1:
+        current_context().step("row", write)
+        fail()
+
+
+class DjangoTasks(TransactionTestCase):
+    def finished(self, function):
+        statuses = []
+
+        def receive(task_result, **_):
+            statuses.append(task_result.status)
+
+        signals.task_finished.connect(receive)
+        self.addCleanup(signals.task_finished.disconnect, receive)
+        logging.disable()
+        self.addCleanup(logging.disable, logging.NOTSET)
+        backend = settings.TASKS["default"] | {"OPTIONS": {"strict": True, "retry": RetryPolicy(max_attempts=2)}}
+        with (
+            self.settings(TASKS={**settings.TASKS, "default": backend}),
+            LocalCluster(app, raise_errors=False) as cluster,
+        ):
+            usual = {"priority": 0, "backend": "default", "queue_name": "default", "run_after": None}
+            result = RaftschedTask(func=function, takes_context=True, **usual).enqueue()
+            cluster.advance(60)
+            result.refresh()
+        assert statuses == [result.status]
+        return result
+
+    def test_a_failure_after_progress_is_not_the_last(self):
+        result = self.finished(stages)
+        assert (result.status, result.attempts, len(result.errors), attempts_seen) == ("SUCCESSFUL", 3, 2, [1, 2, 1, 2])
+
+    def test_a_task_that_leaves_its_journal_has_failed(self):
+        result = self.finished(returns_early)
+        assert (result.status, result.errors[-1].exception_class.__name__) == ("FAILED", "JournalMismatch")
