@@ -132,7 +132,7 @@ def job_ahead(reads: Reads, job: int) -> int:
 
 
 def _is_stopping(reads: Reads, digest: bytes, job: int) -> bool:
-    """Whether cancelled work below the job has yet to stop."""
-    return any(holders_below(reads, digest + keys.pack_id(job), HANDLER)) or any(
-        family.cancelled and held_by(reads, family.id) for family in families.of_job(reads, job)
-    )
+    """Whether a replay of the job has left a family behind whose work has yet to stop."""
+    left = [family.id for family in families.of_job(reads, job) if family.cancelled]
+    has_handlers = any(holders_below(reads, digest + keys.pack_id(job), HANDLER))
+    return any(has_handlers or held_by(reads, family) for family in left)
