@@ -4,6 +4,7 @@ Unlike the cluster, the model stores nothing for a key. It finds the two places 
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, Execution, Job, key_of, ms
@@ -12,6 +13,57 @@ from tests.reference.trees import Trees
 
 class JobKeys(Trees):
     """The model, extended with sends that may be merged into an earlier job."""
+
+    def __init__(self, now_ms: int) -> None:
+        super().__init__(now_ms)
+        # The executions that were cancelled while they ran, and that their worker has not reported since, with the root
+        # of each one's tree.
+        self.stopping: dict[Execution, Job] = {}
+        # The parents that have ended with unfinished children, each with its root. That root may be removed first.
+        self._roots: dict[Execution, Job] = {}
+
+    def root_of(self, job: Job) -> Job:
+        for parent in job.ancestors:
+            if parent in self._roots and parent.family.unfinished:
+                return self._roots[parent]
+        return job.ancestors[-1].job if job.ancestors else job
+
+    def running(self, *, besides: Execution | None = None) -> list[JobSpec]:
+        """A stopping handler counts only towards its concurrency key."""
+        return super().running(besides=besides) + [replace(one.spec, tenant="") for one in self.stopping]
+
+    def report(self, executions: list[Execution], outcome: str) -> None:
+        super().report([one for one in executions if one not in self.stopping], outcome)
+        for one in executions:
+            self.stopping.pop(one, None)
+
+    def is_outdated(self, dead_letter: Execution) -> bool:
+        """Whether a bulk replay skips it because of its tree's key."""
+        root = self.root_of(dead_letter.job)
+        newer = [job for job in self.jobs.values() if job.id > root.id and key_of(job.spec) == key_of(root.spec)]
+        return bool(root.spec.key) and any(
+            job in self.places(root.spec) or any(one.attempts for one in job.executions) for job in newer
+        )
+
+    def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
+        root = self.root_of(execution.job)
+        if execution.state == "RUNNING" and (root.spec.key or execution.spec.concurrency_key):
+            self.stopping[execution] = root
+        if root.spec.key and execution.family.unfinished:
+            self._roots[execution] = root
+        super()._end(execution, state, counted_as)
+
+    def _orphans(self, spec: JobSpec) -> list[Job]:
+        """Returns the unfinished descendants of the key's ended jobs."""
+        roots = {job: self.root_of(job) for job in self.present() if job.ancestors and job.state not in ENDS}
+        return [job for job, root in roots.items() if key_of(root.spec) == key_of(spec) and root.state in ENDS]
+
+    def _cancel_orphans(self, spec: JobSpec) -> list[Job]:
+        """Returns the jobs at the top of the cancelled trees."""
+        tops = dict.fromkeys(job.ancestors[-1] for job in self._orphans(spec))
+        for top in tops:
+            self._cancel_family(top.family)
+        return [top.job for top in tops]
 
     def places(self, spec: JobSpec) -> tuple[Job | None, Job | None]:
         """Returns the job of the spec's key that has begun, and the one that waits."""
@@ -23,9 +75,12 @@ class JobKeys(Trees):
         return begun, waiting
 
     def is_behind(self, job: Job) -> bool:
-        """Whether the job waits for the end of another job with its key."""
+        """Whether the job waits for the end of other work with its key."""
         begun, waiting = self.places(job.spec)
-        return begun is not None and job is waiting
+        is_afresh = any(one.family.is_cancelled for one in job.executions)
+        roots = [root for root in self.stopping.values() if root is not job or is_afresh]
+        is_stopping = any(key_of(root.spec) == key_of(job.spec) for root in roots)
+        return job is waiting and bool(begun or is_stopping or self._orphans(job.spec))
 
     def may_start(self, execution: Execution) -> bool:
         """Whether its key allows a lease. A replace may have moved its time into the future."""
@@ -35,6 +90,8 @@ class JobKeys(Trees):
     def merge(self, spec: JobSpec) -> Job | None:
         """Applies a send to the jobs of its key. Returns the job that absorbs it, or None if it needs a new job."""
         begun, waiting = self.places(spec)
+        if spec.if_running == "replace":
+            self._cancel_orphans(spec)
         if begun and spec.if_running == "replace":
             self._revoke(begun)
         # New arguments must not meet the progress and the children that a replay has inherited.
@@ -56,7 +113,7 @@ class JobKeys(Trees):
         jobs = [job for job in reversed(self.places(spec)) if job]
         for job in jobs:
             self._revoke(job)
-        return jobs
+        return jobs + self._cancel_orphans(spec)
 
     def has_places_for(self, dead_letters: Sequence[Execution]) -> bool:
         """Whether each of these replays would find its key's waiting place free, or an older job's replay in it."""
@@ -68,12 +125,12 @@ class JobKeys(Trees):
             taken[key_of(job.spec)] = job
         return True
 
-    def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
+    def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
         if execution.refuses_replay or not self.has_places_for([execution]):
             return False
         if outdated := self.places(execution.job.spec)[1]:
             self._revoke(outdated)
-        return super().replay(execution, keep_progress=keep_progress)
+        return super().replay(execution, keep_progress=keep_progress, afresh=afresh)
 
     def _is_too_late(self, job: Job) -> bool:
         deadline_ms = job.unfinished[0].deadline_ms if job.has_fired else self._deadline_ms(job, job.next_ms)

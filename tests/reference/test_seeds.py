@@ -76,6 +76,7 @@ def test_a_lost_wake_up_and_a_doubled_spawn_are_detected(
         (job_key_mutants.keeps_the_old_arguments, "has the settings"),
         (job_key_mutants.forgets_that_a_send_was_merged, "the repeat returns"),
         (job_key_mutants.never_releases_the_waiting_job, "is still deferred"),
+        (job_key_mutants.frees_the_key_of_a_stopping_handler, "is ready too early"),
     ],
 )
 def test_a_mutant_of_job_keys_is_detected(mutant: Callable[[], AbstractContextManager[object]], text: str) -> None:

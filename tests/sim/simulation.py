@@ -23,7 +23,7 @@ from tests.sim.actors.access_admin import AccessAdmin
 from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
-from tests.sim.actors.job_keys import KeyClient
+from tests.sim.actors.job_keys import KeyClient, KeyWorker
 from tests.sim.actors.namespace_admin import NamespaceAdmin, slow_moves
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
@@ -233,6 +233,7 @@ class Simulation:
             self.witness.on_new_entry = self._trees.entry_applied
         self._job_keys = JobKeyWatch(self.ledger)
         if settings.has_keys:
+            worker_type = partial(KeyWorker, watch=self._trees, key_watch=self._job_keys)
             client_type = partial(KeyClient, watch=self._trees, key_watch=self._job_keys)
             self.witness.on_execution_changed = self._job_keys.execution_changed
         self.workers = [

@@ -33,6 +33,11 @@ def test_job_keys_survive_all_faults(seed: int) -> None:
         (job_key_mutants.keeps_the_old_arguments, "the last send is lost"),
         pytest.param(job_key_mutants.forgets_that_a_send_was_merged, "has another result", marks=pytest.mark.soak),
         pytest.param(job_key_mutants.never_releases_the_waiting_job, "all that was due", marks=pytest.mark.soak),
+        pytest.param(
+            job_key_mutants.frees_the_key_of_a_stopping_handler, "a cancelled handler", marks=pytest.mark.soak
+        ),
+        pytest.param(job_key_mutants.frees_the_key_at_the_end_of_a_parent, "a descendant", marks=pytest.mark.soak),
+        pytest.param(job_key_mutants.replays_outdated_dead_letters, "is outdated", marks=pytest.mark.soak),
     ],
 )
 def test_a_mutant_is_detected(mutant: Callable[[], AbstractContextManager[object]], violation: str) -> None:

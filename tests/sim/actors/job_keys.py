@@ -10,15 +10,17 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import RaftschedError
-from raftsched.v1 import job_pb2
+from raftsched.model.errors import RaftschedError, UnknownName
+from raftsched.v1 import bulk_pb2, job_pb2, worker_pb2
 from tests.sim.actors.client import REPEATS_WITHIN_MS
-from tests.sim.actors.trees import PARENT, TreeClient, draw_job
+from tests.sim.actors.handlers import MOODY
+from tests.sim.actors.trees import PARENT, TreeClient, TreeWorker, draw_job
+from tests.sim.actors.worker_state import Result, Stream
 from tests.sim.checks.job_key_watch import Call, JobKeyWatch, Key, Send
 from tests.sim.checks.tree_watch import Origin
 from tests.sim.world.timeline import Violation
 
-_HANDLERS = (PARENT, "slow", "flaky", "moody")
+_HANDLERS = (PARENT, "slow", "flaky", MOODY)
 # All clients move on to new keys at this interval, so that a seed has many last sends.
 _NEW_KEYS_EVERY_S = 4
 _SETTINGS: tuple[dict[str, Any], ...] = (
@@ -32,6 +34,31 @@ _SETTINGS: tuple[dict[str, Any], ...] = (
 )
 
 
+class KeyWorker(TreeWorker):
+    """Its handler "slow" runs to its end after a cancel, like a thread that never checks.
+
+    Some of its roots fail permanently instead of waiting, and so leave their children running.
+    """
+
+    def __init__(self, number: int, *, key_watch: JobKeyWatch, **parts: Any) -> None:
+        super().__init__(number, **parts)
+        self._key_watch = key_watch
+
+    def _report_soon(self, result: Result) -> None:
+        if result.snoozes and result.leased.payload in self._key_watch.sends and self._rng.random() < 0.4:
+            result = Result(result.leased, False, self._wall_ms, self._cluster_ms(), permanent=True)
+        super()._report_soon(result)
+
+    def _cancel(self, stream: Stream, cancel: worker_pb2.CancelExecution) -> None:
+        is_awaited = cancel.awaits_stop or cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED
+        for leased in self._running if is_awaited and not cancel.question else ():
+            if (leased.token, leased.execution, leased.handler) == (cancel.token, cancel.execution_id, "slow"):
+                self._key_watch.ignoring.add(leased)
+                self._ledger.count("ignored cancels")
+                return
+        super()._cancel(stream, cancel)
+
+
 class KeyClient(TreeClient):
     """Shares a few keys with all other clients."""
 
@@ -43,7 +70,24 @@ class KeyClient(TreeClient):
         self._confirmed: list[tuple[int, str, Message, object]] = []
 
     def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
-        return (*super()._choices(), *[self._create_root, self._repeat_request] * 2, self._cancel_key, self._put_limit)
+        rare = self._cancel_key, self._put_limit, self._replay_all
+        return (*super()._choices(), *[self._create_root, self._repeat_request] * 2, *rare)
+
+    async def _call(self, method: str, request: Any, **options: Any) -> Any:
+        if method == "replay":
+            self._key_watch.replayed.update(request.execution_ids)
+        return await super()._call(method, request, **options)
+
+    async def _replay_all(self) -> None:
+        """Replays the dead letters of the handler that often fails permanently, if any job has had it."""
+        self._requests += 1
+        action = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, executions={"handler": MOODY})
+        request = bulk_pb2.CreateBulkActionRequest(action=action, request_id=f"{self.number}-{self._requests}")
+        try:
+            await self._call("CreateBulkAction", request)
+        except UnknownName:
+            return
+        self._ledger.count("bulk replays")
 
     async def _create_root(self) -> None:
         """Makes a few sends in quick succession, singly or in batches."""

@@ -476,6 +476,8 @@ class SimWorker:
                     self._report_soon(Result(leased, False, self._wall_ms, self._cluster_ms()))
                 else:
                     self._unreported.discard(leased)
+                    if cancel.awaits_stop:
+                        self._release(leased)
 
     def _release(self, leased: LeasedExecution) -> None:
         stream = self._route()

@@ -1,5 +1,8 @@
 """Checks job keys: a key never has two jobs that have begun, and the arguments of its last send run.
 
+A job begins only when the cancelled handlers and the descendants of its key's other jobs have ended, and a bulk replay
+skips outdated dead letters.
+
 A job's key is found through its payload, which names the send. The cluster's own rows of keys are not used.
 """
 
@@ -10,8 +13,10 @@ from dataclasses import dataclass
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import rows
+from tests.sim.actors.worker_state import LeasedExecution
 from tests.sim.checks.accounting import OVER
 from tests.sim.checks.ledger import Ledger
+from tests.sim.checks.tree_watch import Origin
 from tests.sim.world.timeline import Violation
 
 # A handler and a job key.
@@ -49,18 +54,48 @@ class JobKeyWatch:
         self.sends: dict[str, Send] = {}
         # The cancels, by key or by id, that were not refused.
         self.cancels: defaultdict[Key, list[Call]] = defaultdict(list)
-        # The executions with keys that were leased and have not ended.
-        self._begun: dict[int, Key] = {}
+        # The handlers that have ignored a cancel.
+        self.ignoring: set[LeasedExecution] = set()
+        # The dead letters that a client has tried to replay by id, and those whose replay was checked.
+        self.replayed: set[int] = set()
+        # Each execution's row at its latest lease, and those of the executions that have not ended.
+        self._leased: dict[int, rows.ExecutionRow] = {}
+        self._begun: set[int] = set()
+        # For each job that was leased, the root of its tree; and the key of each root.
+        self._roots: dict[int, int] = {}
+        self._keys: dict[int, Key] = {}
 
-    def execution_changed(self, context: ApplyContext, execution: int, row: bytes) -> None:
-        if row[rows.EXECUTION_STATUS] in OVER:
-            self._begun.pop(execution, None)
-        elif row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and execution not in self._begun:
-            payload = context.writer.get(context.tables.payloads, row[rows.EXECUTION_JOB])
-            if send := self.sends.get(payload.decode()):
-                if others := [other for other, key in self._begun.items() if key == send.key]:
-                    raise Violation(f"two jobs of the key {send.key} have begun: executions {[*others, execution]}")
-                self._begun[execution] = send.key
+    def execution_changed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
+        row = rows.ExecutionRow.unpack(execution_row)
+        if row.status in OVER:
+            self._begun.discard(execution)
+            if row.replayed_as not in (0, rows.DISCARDED) and execution not in self.replayed and row.job in self._keys:
+                self.replayed.add(execution)
+                if any(job > row.job and key == self._keys[row.job] for job, key in self._keys.items()):
+                    raise Violation(f"execution {execution} was replayed in bulk, although it is outdated")
+        elif row.status == ExecutionState.LEASED:
+            payload = context.writer.get(context.tables.payloads, execution_row[rows.EXECUTION_JOB]).decode()
+            self._roots[row.job] = self._roots.get(Origin.parse(payload).parent, row.job)
+            if execution not in self._begun and (send := self.sends.get(payload)):
+                self._keys[row.job] = send.key
+                self._check_begin(context, row.job, send.key)
+            self._leased[execution] = row
+            self._begun.add(execution)
+
+    def _check_begin(self, context: ApplyContext, job: int, key: Key) -> None:
+        def is_rival(row: rows.ExecutionRow) -> bool:
+            return self._roots[row.job] != job and self._keys.get(self._roots[row.job]) == key
+
+        for row in filter(is_rival, map(self._leased.__getitem__, sorted(self._begun))):
+            if row.job in self._keys:
+                raise Violation(f"two jobs of the key {key} have begun: {row.job} and {job}")
+            # A job whose ancestors retention has removed is an ordinary job.
+            if self._roots[row.job] not in self._ledger.archive.payloads:
+                raise Violation(f"job {job} has begun before the end of job {row.job}, a descendant with its key")
+        for row in filter(is_rival, (self._leased[one.execution] for one in self.ignoring if not one.is_over)):
+            # After the grant timeout, a delayed heartbeat may have lost the lease.
+            if (session := context.sessions.get(row.session)) and context.now_ms < row.leased_ms + session.ttl_ms // 2:
+                raise Violation(f"job {job} has begun beside a cancelled handler with its key")
 
     def check_finally(self) -> None:
         """Checks that a handler has begun with each confirmed send or a later one, unless a cancel came later."""

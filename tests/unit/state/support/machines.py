@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
-from raftsched.model.suspicion import is_suspect
+from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.results import (
@@ -23,12 +23,12 @@ from raftsched.state.results import (
     Result,
     SessionOpened,
 )
-from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
+from raftsched.state.scheduler.limits import _is_of_tenant, key_slot, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs import job_table, key_holders, key_rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
@@ -425,7 +425,7 @@ class Node:
         }
 
     def _check_job_keys(self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow]) -> None:
-        view, listed, behind = self.machine.view(), [], set()
+        view, listed, behind, held = self.machine.view(), [], set(), set()
         for digest, value in self.table("job_keys"):
             listed += (own := id_columns.unpack_ids(value))
             assert {key_rows.of_job(view, keys.pack_id(job)).digest for job in own} == {digest}
@@ -433,6 +433,9 @@ class Node:
                 first, second = (jobs[job].last_execution for job in own)
                 assert executions[first].token
                 behind.add(second)
+            elif key_holders.job_ahead(view, own[0]):
+                held.add(jobs[own[0]].last_execution)
+        behind |= {number for number in held if number and not executions[number].token}
         assert behind - {0} == {
             number for number, row in executions.items() if row.changed_ms == NEVER_MS and not row.token
         }
@@ -447,7 +450,7 @@ class Node:
         for stored in stored_ready(self.machine.view()):
             row = executions[stored.execution]
             settings = self.machine.profile(row.profile)
-            assert stored.suspicion == (row.suspicion if is_suspect(row.suspicion) else 0)
+            assert stored.suspicion == (row.suspicion if is_queued_apart(row.suspicion) else 0)
             assert stored.rank == 255 - settings.priority
             counts[settings.queue] = counts.get(settings.queue, 0) + 1
             ready.append(stored.execution)
@@ -488,6 +491,11 @@ class Node:
                 for slot in slots_of(context.catalog.profile(keys.pack_small_id(row.profile))):
                     if context.limits._counts_tenants or not _is_of_tenant(slot):
                         leased[slot] = leased.get(slot, 0) + 1
+        for handler in key_holders.handlers(self.machine.view()):
+            assert handler.session in context.sessions
+            if handler.concurrency_key:
+                slot = key_slot(handler.concurrency_key)
+                leased[slot] = leased.get(slot, 0) + 1
         assert context.limits._leased == leased
         for _, value in self.table("limits"):
             limit = limit_rows.LimitRow.unpack(value)
