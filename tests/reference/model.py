@@ -20,6 +20,8 @@ _FINISHED = "finished"
 # A pseudo outcome. Resumed jobs evaluate their rules in the order of the resumes, which matters to an overlap policy
 # that counts a predecessor.
 _RESUMED = "resumed"
+# A missed start deadline, which is a failure for an error step, and a skip for other jobs.
+_MISSED = "missed"
 
 
 class Notification(NamedTuple):
@@ -110,11 +112,19 @@ class Model:
         for upstream in job.upstreams:
             if upstream.is_gone:
                 job.lost_results.append(upstream)
-            is_unmet = upstream.decided.get(ONCE) == "unmet" and not upstream.is_cancelled
-            if not upstream.recurs and (end := "failed" if is_unmet else ENDS.get(upstream.state)):
+            if not upstream.recurs and (end := self._earlier_outcome(upstream, job)):
                 job.outcomes.setdefault(ONCE, {})[upstream] = end
                 job.outcome_numbers[ONCE, upstream] = max((one.number for one in upstream.executions), default=0)
         return job
+
+    def _earlier_outcome(self, upstream: Job, downstream: Job) -> str | None:
+        if upstream.decided.get(ONCE) == "unmet" or ONCE in upstream.failed_before_cancel:
+            return "failed"
+        if upstream.state == "CANCELLED" and upstream.executions:
+            *replayed, last = upstream.executions
+            if replayed or (last.has_missed_deadline and downstream.is_error_step and not upstream.is_gone):
+                return "failed"
+        return ENDS.get(upstream.state)
 
     def pause(self, job: Job) -> bool:
         if job.state == "PAUSED" or job.is_queue_paused:
@@ -180,8 +190,17 @@ class Model:
         if not job.has_fired:
             self.drop_due(job)
             job.is_cancelled = True
+            job.failed_before_cancel = {key for key in job.outcomes if self._is_ruled_out(job, key)}
             if not job.recurs and not job.executions:
-                self._notifications.append(Notification(job, ONCE, "skipped", True))
+                end = "failed" if job.failed_before_cancel else "skipped"
+                self._notifications.append(Notification(job, ONCE, end, True))
+
+    def _is_ruled_out(self, job: Job, key: int) -> bool:
+        """Whether the job's rule is unmet, or a failure would have made it so without a pause."""
+        if key in job.decided:
+            return job.decided[key] == "unmet"
+        ends = self.ends(job, key)
+        return "failed" in ends and evaluate_rule(job.spec.rule, ends) == "unmet"
 
     def update(self, job: Job, spec: JobSpec) -> bool:
         if job.is_cancelled:
@@ -310,10 +329,11 @@ class Model:
             one = min(late, key=lambda one: (one.deadline_ms, one.id))
             if one not in one.job.queued:
                 one.job.skipped.add(one.time_ms)
+                one.has_missed_deadline = True
                 self._end(one, "CANCELLED", "skipped")
             elif one.job.spec.start_deadline:
                 one.job.queued.remove(one)
-                self.skip(one.job, one.time_ms)
+                self._miss_tick(one.job, one.time_ms)
             else:
                 one.deadline_ms = None
 
@@ -333,10 +353,12 @@ class Model:
             job.fired = 1
             self._start(execution)
             self.expire()
-        elif not is_kept or (execution.deadline_ms or self.now_ms + 1) <= self.now_ms:
+        elif not is_kept:
             self.skip(job, time_ms)
-            if not (is_kept or is_latest):
+            if not is_latest:
                 self.fire(job)
+        elif (execution.deadline_ms or self.now_ms + 1) <= self.now_ms:
+            self._miss_tick(job, time_ms)
         elif self._offer(execution):
             job.fired += bool(spec.max_runs)
             if 0 < spec.max_runs <= job.fired:
@@ -367,6 +389,11 @@ class Model:
         job.skipped.add(time_ms)
         if notifies and (job.upstreams or not job.recurs):
             self._notifications.append(Notification(job, time_ms, "skipped", time_ms not in job.revived))
+
+    def _miss_tick(self, job: Job, time_ms: int) -> None:
+        """Skips an occurrence that has missed its start deadline before it had an execution."""
+        self._notifications.append(Notification(job, time_ms, _MISSED, True))
+        self.skip(job, time_ms)
 
     def drop_queued(self, job: Job, *, notifies: bool = True) -> None:
         while job.queued:
@@ -422,7 +449,7 @@ class Model:
             one = job.queued.pop(0)
             one.deadline_ms = self._deadline_ms(job, one.time_ms)
             if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
-                self.skip(job, one.time_ms)
+                self._miss_tick(job, one.time_ms)
             else:
                 self._start(one)
 
@@ -430,7 +457,8 @@ class Model:
         job, execution.state = execution.job, state
         self.counts[job.spec.namespace, counted_as or state.lower()] += 1
         may_begin = execution.may_begin and not (job.is_pruned and not job.upstreams and not execution.attempts)
-        self._notifications.append(Notification(job, execution.time_ms, ENDS[state], may_begin, execution.number))
+        end = _MISSED if execution.has_missed_deadline else ENDS[state]
+        self._notifications.append(Notification(job, execution.time_ms, end, may_begin, execution.number))
         self._start_queued(job)
 
     def _deadline_ms(self, job: Job, time_ms: int) -> int | None:
@@ -452,18 +480,28 @@ class Model:
 
     def _receive(self, job: Job, notification: Notification) -> None:
         upstream, time_ms, end, may_begin, number, _ = notification
+        if end == _MISSED:
+            if not (number or job.is_error_step):
+                return
+            end = "failed" if job.is_error_step else "skipped"
         key = time_ms if upstream.recurs else ONCE
-        if may_begin and key != ONCE and job.has_finished_tick(key) and not self._has_pending_notification(job, key):
+        is_forgotten = key != ONCE and job.has_finished_tick(key) and not self._awaits_backfill(job, key)
+        if may_begin and is_forgotten and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.
             del job.outcomes[key], job.decided[key], job.absent[key]
             job.revived.discard(key)
         before = job.outcomes.get(key, {}).get(upstream)
         counted = job.outcome_numbers.get((key, upstream), 0) if before else 0
-        if counted and (number <= counted or (before, end) == ("failed", "skipped")):
+        if (counted and number <= counted) or (before, end) == ("failed", "skipped"):
             return
         if may_begin or key == ONCE or key in job.outcomes:
             job.outcomes.setdefault(key, {})[upstream], job.outcome_numbers[key, upstream] = end, number
             self.evaluate(job)
+
+    def _awaits_backfill(self, job: Job, time_ms: int) -> bool:
+        """Whether an error step has counted a tick that an upstream missed without an execution."""
+        failed = (one for one, end in job.outcomes[time_ms].items() if end == "failed" and not one.upstreams)
+        return any(not job.outcome_numbers[time_ms, one] for one in failed)
 
     def _has_pending_notification(self, job: Job, time_ms: int) -> bool:
         return any(notification[:2] == (job, time_ms) for notification in self._notifications)
@@ -512,6 +550,8 @@ class Model:
         for one in job.upstreams:
             if one not in absent and one not in job.outcomes[key] and self._will_not_run(one, key, job):
                 absent[one] = one.is_cancelled or one in job.exhausted_upstreams
+                if key != ONCE and key in one.failed_before_cancel:
+                    job.outcomes[key][one] = "failed"
         if job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return
         now = evaluate_rule(job.spec.rule, self.ends(job, key))

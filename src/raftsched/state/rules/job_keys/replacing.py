@@ -86,7 +86,7 @@ def move_execution(context: ApplyContext, execution_key: bytes, before: bytes, a
         context.executions.put(execution_key, after, same_state=True)
         if (old.lane, old.message.concurrency_rate) != (new.lane, new.message.concurrency_rate):
             leave_waiting(context, execution_key, before)
-            context.ready.add_each({keys.unpack_id(execution_key): new})
+            context.ready_for(after[rows.EXECUTION_SUSPICION]).add_each({keys.unpack_id(execution_key): new})
         return
     if ready_ms <= context.now_ms:
         ready_ms = min(ready_ms, rows.number_at(before, rows.EXECUTION_CHANGED_MS))

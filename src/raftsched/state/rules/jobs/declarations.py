@@ -10,12 +10,13 @@ from collections.abc import Mapping
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
-from raftsched.v1 import apply_pb2
+from raftsched.v1 import apply_pb2, execution_pb2
 
 # The most remembered one-offs without an owner. Those with an owner stay until it prunes them, by a deployment that no
 # longer lists them.
@@ -105,7 +106,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
                 if context.level >= levels.DECLARED_UPSTREAMS and (
                     last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])
                 ):
-                    declared.ended = last_row[rows.EXECUTION_STATUS]
+                    declared.ended = _final_state(context, last_row)
                 _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
         return
@@ -119,6 +120,13 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
             declared.has_run = True
             put(context, declared)
             expiry.check_upstream_failed(context, id_columns.pack_id_range(declared.id, declared.count))
+
+
+def _final_state(context: ApplyContext, last_row: bytes) -> int:
+    """Returns the state that later downstreams count. A cancelled replay leaves its dead letter's failure."""
+    status, is_replay = last_row[rows.EXECUTION_STATUS], rows.cause_of(last_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
+    has_failed = is_replay and status == ExecutionState.CANCELLED and context.level >= levels.LASTING_FAILURES
+    return ExecutionState.DEAD_LETTER if has_failed else status
 
 
 def on_workflow_removed(context: ApplyContext, workflow: int) -> None:

@@ -1,5 +1,7 @@
 """A parent runs although its own descendants fill a concurrency limit, and only then."""
 
+import random
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -136,3 +138,32 @@ def test_a_cancelled_borrower_leaves_no_timer(node: Node) -> None:
     node.tick()
     assert parent.state == CANCELLED
     assert keys.BORROWING not in {key[0] for key, _ in node.table("deadlines")}
+
+
+def test_a_replica_that_keeps_restarting_grants_the_same_leases(node: Node, tmp_path: Path) -> None:
+    """Throttling is not stored, so it must not affect which borrowers a lease gets."""
+    rng, parents = random.Random(1), []
+    for number in range(6):
+        settings = {"tenant": f"t{number % 2}", "concurrency_key": f"k{number}", "concurrency_limit": 1}
+        parents.append(parent := Parent(node, **settings))
+        parent.spawn(2, **settings)
+        parent.suspend(signal="stop")
+    children = lease(parent, CHILDREN)
+    limits.put(node, limit_pb2.LIMIT_SCOPE_TENANT, "*", concurrency=1, rate_per_s=1, burst=2)
+    limits.put(node, limit_pb2.LIMIT_SCOPE_HANDLER, "h", concurrency=1, rate_per_s=2, burst=3)
+    node.batch(*(command_pb2.SignalJob(job=one.job, signal="stop") for one in parents))
+    borrowed = set()
+    for turn in range(30):
+        node.advance(rng.choice((0, 0, 500)))
+        node.tick()
+        borrowed.update((leased := lease(parent)).executions)
+        if leased.executions and turn < 10:
+            node.release(leased.token, leased.executions)
+    assert (len(children.executions), borrowed) == (6, {one.id for one in parents})
+    replica = Node(tmp_path / "replica")
+    for entry in node.entries[len(replica.entries) :]:
+        replica.apply(entry)
+        replica.machine.commit()
+        replica.reopen()
+    assert replica.machine.digest == node.machine.digest
+    replica.machine.close()
