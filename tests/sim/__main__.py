@@ -21,7 +21,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=5.0, help="simulated minutes with faults (default 5)")
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then correct them")
-    kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
+    parser.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
     kind.add_argument("--outages", action="store_true", help="stop all nodes for minutes to years, again and again")
     kind.add_argument("--trees", action="store_true", help="run jobs that spawn children and wait")
     kind.add_argument("--keys", action="store_true", help="send jobs with job keys, some of which spawn children")
@@ -30,6 +30,8 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--quiet", action="store_true", help="a short line for each seed")
     given = parser.parse_args()
+    if given.mixed and (given.corrected or given.outages or given.keys):
+        parser.error("--mixed cannot be combined with --corrected, --outages or --keys")
     seeds: Iterable[int]
     if given.forever:
         seeds = itertools.count(int(time.time()))

@@ -505,6 +505,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
     try:
         margin_ms = simulation.settings.replace_margin_ms
         backlogs = small_backlogs() if simulation.settings.has_bursts else nullcontext()
+        has_slow_trees = simulation.settings.has_trees and seed % 2 and not simulation.settings.upgrade_share
         sweeps = small_sweeps() if simulation.settings.sweeps_always else nullcontext()
         with (
             quiet_logs(),
@@ -514,7 +515,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
-            slow_trees() if simulation.settings.has_trees and seed % 2 else nullcontext(),
+            slow_trees() if has_slow_trees else nullcontext(),
             mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):
             return simulation.run()

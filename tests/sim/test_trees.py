@@ -16,8 +16,8 @@ SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"
 
 
 def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
-    summary = simulate(5, settings=SETTINGS).summary
-    assert all(event in summary for event in ("interrupted uploads", "SUSPEND", "DONE"))
+    summary = simulate(1, settings=SETTINGS).summary
+    assert all(event in summary for event in ("interrupted uploads", "SUSPEND", "DONE", "reads of handled failures"))
 
 
 @pytest.mark.soak
@@ -26,11 +26,18 @@ def test_trees_survive_all_faults(seed: int) -> None:
     simulate(seed, settings=for_trees(Settings.drawn(seed, fault_s=45.0)))
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_trees_survive_an_upgrade(seed: int) -> None:
+    simulate(seed, settings=for_trees(Settings.drawn(seed, fault_s=45.0, mixed=True)))
+
+
 @pytest.mark.parametrize(
     ("mutant", "violation"),
     [
         (tree_mutants.forgets_an_early_wake_up, "a wake-up is lost"),
         (tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice"),
+        (tree_mutants.leaves_a_failure_unhandled, "a settled outcome"),
         pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", marks=pytest.mark.soak),
     ],
 )
