@@ -19,7 +19,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
-from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
+from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
 
 
 class DedupService(dedup_pb2_grpc.DedupServiceServicer):
@@ -29,7 +29,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         self._gate = gate
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
-        claim = _claim_command(request, self._gate.core.machine.level)
+        claim = _claim_command(request, await self._level_for([request], context))
         return (await self._change_one(command_pb2.ChangeKeys(claims=[claim]), context)).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
@@ -52,9 +52,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
                 _complete_command(completion, completions.add)
             except InvalidField as error:
                 invalid[position] = Rejected(error)
+        level = await self._level_for(request.claims, context)
         for position, claim in enumerate(request.claims, len(request.completions)):
             try:
-                _claim_command(claim, self._gate.core.machine.level, claims.add)
+                _claim_command(claim, level, claims.add)
             except (InvalidField, NodeTooOld) as error:
                 invalid[position] = Rejected(error)
         results = list(await self._change(command, context)) if len(invalid) < count else []
@@ -67,6 +68,13 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])
             response.MergeFromString(one.SerializeToString() * len(list(alike)))
         return response
+
+    async def _level_for(self, claims: Sequence[dedup_pb2.ClaimRequest], context: RpcContext) -> int:
+        """Catches up before a claim is refused for the level, since a node with a replaced disk starts at level 1."""
+        is_too_low = self._gate.core.machine.level < levels.DEDUP_WHILE_UNFINISHED
+        if is_too_low and any(claim.keep_while_unfinished for claim in claims):
+            await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        return self._gate.core.machine.level
 
     async def _change_one(self, change: command_pb2.ChangeKeys, context: RpcContext) -> dedup_pb2.KeyOutcome:
         (result,) = await self._change(command_pb2.Command(change_keys=change), context)
