@@ -8,7 +8,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import cache
+from functools import cache, cached_property, lru_cache
 from itertools import pairwise
 
 import pytest
@@ -16,13 +16,15 @@ from cronsim import CronSim
 
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import ticks_after
+from raftsched.model.zones import offset_periods, zone_names
 from raftsched.model.zones import zone as load_zone
-from raftsched.model.zones import zone_names
 
-FIRST_DAY, DAYS = datetime(1970, 1, 2, 12, tzinfo=UTC), 68 * 365
+NOONS = [datetime(1970, 1, 2, 12, tzinfo=UTC) + timedelta(days=day) for day in range(68 * 365)]
 MINUTE = timedelta(minutes=1)
 # LEAD is how long before a clock change the scan begins, and WINDOW is the period in which ticks are compared.
 LEAD, WINDOW = timedelta(days=3), timedelta(hours=36)
+# The scanned minutes, counted from noon before the change.
+SCANNED = range(-LEAD // MINUTE, WINDOW // MINUTE + 1)
 # The (minute, hour) fields. All days match, so that the scan needs no date logic.
 TIMES = [
     ("30", "2"),
@@ -37,6 +39,9 @@ TIMES = [
 ]
 POLICIES = [(gap, fold) for gap in Gap for fold in Fold]
 
+# The UTC offsets of a scan, as (first minute, offset). Thousands of changes have the same offsets.
+Offsets = tuple[tuple[int, timedelta], ...]
+
 
 @dataclass(frozen=True)
 class Change:
@@ -45,13 +50,38 @@ class Change:
     zone: str
     before: datetime
 
+    def offset_at(self, minute: int) -> timedelta:
+        offset = (self.before + MINUTE * minute).astimezone(load_zone(self.zone)).utcoffset()
+        assert offset is not None
+        return offset
+
+    @cached_property
+    def offsets(self) -> Offsets:
+        found = [(SCANNED[0], self.offset_at(SCANNED[0]))]
+        for start, end in pairwise(SCANNED[::60]):
+            if (offset := self.offset_at(end)) != found[-1][1]:
+                found.append((next(at for at in range(start, end + 1) if self.offset_at(at) == offset), offset))
+        return tuple(found)
+
 
 @cache
 def changes(zone: str) -> list[Change]:
     tz = load_zone(zone)
-    noons = [FIRST_DAY + timedelta(days=day) for day in range(DAYS)]
-    offsets = [noon.astimezone(tz).utcoffset() for noon in noons]
-    return [Change(zone, noon) for noon, (one, other) in zip(noons, pairwise(offsets), strict=False) if one != other]
+    offsets = [noon.astimezone(tz).utcoffset() for noon in NOONS]
+    return [Change(zone, noon) for noon, (one, other) in zip(NOONS, pairwise(offsets), strict=False) if one != other]
+
+
+def distinct_changes() -> list[Change]:
+    """Returns the changes of all zones, but only one of those that both the oracles and the tick search see alike.
+
+    The search knows a zone only by its offset periods. For example, those of Paris and Berlin are equal in 2020.
+    """
+    found: dict[object, Change] = {}
+    for zone in sorted(zone_names()):
+        for change in changes(zone):
+            periods = [offset_periods(zone, moment.year) for moment in (change.before, change.before + 2 * WINDOW)]
+            found.setdefault((change.before, change.offsets, *periods), change)
+    return list(found.values())
 
 
 def sample(zones: int, each: int) -> Iterator[Change]:
@@ -72,45 +102,39 @@ def numbers(text: str, high: int) -> set[int]:
     return found
 
 
-def offset_of(moment: datetime, zone: str) -> timedelta:
-    offset = moment.astimezone(load_zone(zone)).utcoffset()
-    assert offset is not None
-    return offset
+@lru_cache(maxsize=1)
+def local_minutes(offsets: Offsets) -> list[int]:
+    """Returns the local time of each scanned minute, in minutes since a midnight."""
+    starts = {minute: offset // MINUTE for minute, offset in offsets}
+    walls, offset = [], 0
+    for minute in SCANNED:
+        offset = starts.get(minute, offset)
+        walls.append(12 * 60 + minute + offset)
+    return walls
 
 
-def scan_minutes(change: Change) -> tuple[list[datetime], list[datetime]] | None:
-    """Returns each minute around a clock change with its local time; None if the change is not on whole minutes."""
-    tz = load_zone(change.zone)
-    count = int((LEAD + WINDOW) / MINUTE) + 1
-    minutes = [change.before - LEAD + MINUTE * number for number in range(count)]
-    walls = [minute.astimezone(tz).replace(tzinfo=None) for minute in minutes]
-    return (minutes, walls) if all(wall.second == 0 for wall in walls) else None
-
-
-def scanned_ticks(
-    minutes: list[datetime], walls: list[datetime], times: tuple[str, str], gap: Gap, fold: Fold
-) -> Iterator[datetime]:
-    wanted_minutes, wanted_hours = numbers(times[0], 60), numbers(times[1], 24)
+@cache
+def scanned_ticks(offsets: Offsets, times: tuple[str, str], gap: Gap, fold: Fold) -> list[int]:
+    """Returns the minutes of the window in which the schedule fires."""
+    wanted = {60 * hour + minute for hour in numbers(times[1], 24) for minute in numbers(times[0], 60)}
     is_fixed = not (times[0].startswith("*") or times[1].startswith("*"))
-    last_seen = {wall: number for number, wall in enumerate(walls)}
-    reached = walls[0]
-
-    def is_wanted(wall: datetime) -> bool:
-        return wall.minute in wanted_minutes and wall.hour in wanted_hours
-
-    for number, (minute, wall) in enumerate(zip(minutes, walls, strict=True)):
-        fires = is_wanted(wall)
-        if is_fixed and number:
-            if fold is Fold.FIRST:
-                fires = fires and wall > reached
-            elif fold is Fold.LAST:
-                fires = fires and last_seen[wall] == number
-            skipped = int((wall - max(reached, walls[number - 1])) / MINUTE) - 1
-            if gap is Gap.SHIFT and skipped > 0:
-                fires = fires or any(is_wanted(wall - MINUTE * back) for back in range(1, skipped + 1))
-        reached = max(reached, wall)
+    walls = local_minutes(offsets)
+    lead = SCANNED.index(1)
+    window = list(zip(walls[lead:], SCANNED[lead:], strict=True))
+    reached, last_seen, ticks = max(walls[:lead]), dict(window), []
+    for wall, minute in window:
+        fires = wall % 1440 in wanted
+        if is_fixed:
+            if fires and fold is Fold.FIRST:
+                fires = wall > reached
+            elif fires and fold is Fold.LAST:
+                fires = last_seen[wall] == minute
+            if wall > reached + 1 and gap is Gap.SHIFT:
+                fires = fires or any(skipped % 1440 in wanted for skipped in range(reached + 1, wall))
+            reached = max(reached, wall)
         if fires:
-            yield minute
+            ticks.append(minute)
+    return ticks
 
 
 def ms(moment: datetime) -> int:
@@ -118,25 +142,21 @@ def ms(moment: datetime) -> int:
 
 
 def compare_with_scan(change: Change, times: tuple[str, str], gap: Gap, fold: Fold) -> None:
-    found = scan_minutes(change)
-    if found is None:
+    if any(offset % MINUTE for _, offset in change.offsets):
+        # The scan needs whole minutes, and Liberia was 44.5 minutes behind UTC until 1972.
         return
     after_ms, until_ms = ms(change.before), ms(change.before + WINDOW)
-    expected = [ms(minute) for minute in scanned_ticks(*found, times, gap, fold)]
+    expected = [after_ms + 60_000 * minute for minute in scanned_ticks(change.offsets, times, gap, fold)]
     schedule = CronSchedule((f"{times[0]} {times[1]} * * *",), change.zone, gap=gap, fold=fold)
-    ticks = ticks_after(schedule, after_ms, count=10_000, until_ms=until_ms)
-    assert ticks == [tick for tick in expected if after_ms < tick <= until_ms], (change, times, gap, fold)
-    assert all(earlier < later for earlier, later in pairwise(ticks))
+    assert ticks_after(schedule, after_ms, count=10_000, until_ms=until_ms) == expected, (change, times, gap, fold)
 
 
 def is_cronsim_reliable(change: Change) -> bool:
     """Whether cronsim is reliable here. It steps by hours, so it errs if clocks change by less, or around midnight."""
-    before, after = offset_of(change.before, change.zone), offset_of(change.before + timedelta(days=1), change.zone)
+    before, after = change.offset_at(0), change.offset_at(1440)
     if abs(after - before) != timedelta(hours=1) or after % timedelta(hours=1):
         return False
-    minute = change.before
-    while offset_of(minute, change.zone) == before:
-        minute += MINUTE
+    minute = change.before + MINUTE * next(start for start, _ in change.offsets if start > 0)
     last, first = ((minute + offset).replace(tzinfo=None) for offset in (before, after))
     return last.date() == first.date() and min(last.hour, first.hour) > 0 and last.minute == 0
 
@@ -177,9 +197,10 @@ def test_sampled_clock_changes_match_cronsim() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("zone", sorted(zone_names()))
-def test_all_clock_changes_of_all_zones_match_both_oracles(zone: str) -> None:
-    for change in changes(zone):
+def test_all_clock_changes_of_all_zones_match_both_oracles() -> None:
+    distinct = distinct_changes()
+    assert len(distinct) > 5_000
+    for change in distinct:
         for times in TIMES:
             compare_with_cronsim(change, times)
             for gap, fold in POLICIES:
