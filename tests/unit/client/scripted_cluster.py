@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import copy
 import itertools
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Self
@@ -212,7 +211,7 @@ class ScriptedCluster:
         self._heartbeat_ms = heartbeat_ms
         self._started_after_ms = started_after_ms
         self._batch = batch
-        self._ready: deque[Entry] = deque()
+        self._ready: dict[int, Entry] = {}
         self._execution_ids = itertools.count(1)
         self._session_ids = itertools.count(1)
         self._tokens = itertools.count(100)
@@ -243,9 +242,8 @@ class ScriptedCluster:
         added = []
         for execution_id in itertools.islice(self._execution_ids, count):
             entry = Entry(execution_id, job_kind, payload, scheduled_for_ms=1_700_000_000_000 + execution_id)
-            self.entries[execution_id] = entry
+            self.entries[execution_id] = self._ready[execution_id] = entry
             added.append(entry)
-        self._ready.extend(added)
         self.lease()
         return added
 
@@ -254,18 +252,15 @@ class ScriptedCluster:
         for connection in self.connections:
             if connection.node.idle:
                 continue
-            free = min(connection.credit - connection.sent, self._batch)
             # A test may have ended an execution that the worker had already released.
-            pending = (entry for entry in self._ready if entry.state == "PENDING")
-            wanted = [entry for entry in pending if entry.kind.queue in connection.queues][: max(0, free)]
-            if wanted:
-                self.lease_to(connection, wanted)
+            pending = (entry for entry in self._ready.values() if entry.state == "PENDING")
+            wanted = (entry for entry in pending if entry.kind.queue in connection.queues)
+            if chosen := list(itertools.islice(wanted, min(connection.unused_credit, self._batch))):
+                self.lease_to(connection, chosen)
 
     def lease_to(self, connection: Connection, entries: list[Entry], token: int | None = None) -> int:
         """Leases these executions in one batch; returns the token."""
         token = next(self._tokens) if token is None else token
-        chosen = {entry.id for entry in entries}
-        self._ready = deque(entry for entry in self._ready if entry.id not in chosen)
         kinds = connection.kinds if connection.uses_exchanges else []
         batch = worker_pb2.LeaseBatch(token=token, known_kinds=len(kinds))
         if connection.uses_exchanges and any(entry.kind.tenant for entry in entries):
@@ -274,6 +269,7 @@ class ScriptedCluster:
         for entry in entries:
             entry.state, entry.token, entry.session = "LEASED", token, connection.session
             entry.unlisted = 0
+            self._ready.pop(entry.id, None)
             kind = entry.kind
             if batch.tenants:
                 kind = copy.deepcopy(kind)
@@ -419,7 +415,7 @@ class ScriptedCluster:
         for entry in entries:
             if entry.state == "LEASED":
                 entry.state, entry.session, entry.token = "PENDING", 0, 0
-                self._ready.append(entry)
+                self._ready[entry.id] = entry
         self.lease()
 
 
