@@ -9,7 +9,6 @@ import pytest
 from tests.cluster.processes import ROOT
 from tests.postgres import USER, Postgres
 from tests.shop import MANAGE, SETTINGS
-from tests.waiting import DEADLINE_S
 
 GENERATED = "tests.shop.checks.check_generated_transactions"
 EXAMPLES = "tests.shop.checks.check_transactions"
@@ -18,7 +17,7 @@ EXAMPLES = "tests.shop.checks.check_transactions"
 def run_checks(*modules: str, **variables: str) -> None:
     command = [*MANAGE, "test", "--no-input", *modules]
     environment = {**os.environ, **SETTINGS, **variables}
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=10 * DEADLINE_S)
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
 
 

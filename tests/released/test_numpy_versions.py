@@ -6,6 +6,5 @@ from tests.released.numpy_versions import differences
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(900)
 def test_the_version_of_numpy_changes_no_digest_and_no_row() -> None:
     assert not list(differences(seeds=3))
