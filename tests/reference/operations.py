@@ -342,6 +342,8 @@ def change_executions(world: World, step: Step) -> None:
     if not found:
         return
     settings = {"keep_progress": step.rng.random() < 0.5} if verb == "replay" else {}
+    if settings and "trees" in world.features and step.rng.random() < 0.2:
+        settings = {"keep_progress": False, "afresh": True}
     change, client = partial(getattr(world.model, verb), **settings), world.clients[step.namespace]
     if step.rng.random() < 0.3:
         command, kind = {
@@ -356,7 +358,8 @@ def change_executions(world: World, step: Step) -> None:
         had_due = bool(world.model.due())
         comparison.follow_order(world, world.peek())
         for one in chosen:
-            change(one)
+            if not (verb == "replay" and (world.model.is_outdated(one) or world.model.is_superseded(one))):
+                change(one)
             if "small steps" in world.features:
                 # Each item is a separate bulk step, and downstreams react between two steps.
                 world.model.propagate_all()
@@ -425,7 +428,7 @@ def _lease(world: World, step: Step, limit: int) -> list[Execution]:
 
 
 def work_as_parent(world: World, step: Step) -> None:
-    """Lets a handler spawn, cancel and wait. Other steps may come before its report."""
+    """Lets a handler make some calls. Other steps may come before its report."""
     rng = step.rng
     running = [one for one in world.model.executions() if one.state == "RUNNING" and not one.must_suspend]
     if not (found := running if running and rng.random() < 0.5 else _lease(world, step, 1)):
@@ -433,15 +436,22 @@ def work_as_parent(world: World, step: Step) -> None:
     parent = rng.choice(found)
     step.text = step.text or f"continue {parent.id} of {parent.job}"
     step.namespace = parent.job.spec.namespace
-    for call, chance in ((tree_calls.spawn, 0.75), (tree_calls.cancel_children, 0.08), (tree_calls.wait, 0.6)):
-        if rng.random() < chance:
+    for call, chance in (
+        (tree_calls.make_step, 0.3),
+        (tree_calls.spawn, 0.75),
+        (tree_calls.cancel_children, 0.08),
+        (tree_calls.wait, 0.7),
+        (tree_calls.make_step, 0.5),
+        (tree_calls.amend, 0.15),
+    ):
+        if rng.random() < chance and not parent.must_suspend:
             call(world, step, parent)
     if rng.random() < 0.7:
         _report(world, step, [parent])
 
 
 def finish(world: World, step: Step) -> None:
-    if running := [one for one in world.model.executions() if one.state == "RUNNING"]:
+    if running := [*world.model.stopping] or [one for one in world.model.executions() if one.state == "RUNNING"]:
         _report(world, step, [step.rng.choice(running)])
 
 
@@ -457,6 +467,11 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
     if step.rng.random() < 0.6:
         _report_progress(world, step, executions)
+    snooze_class = "raftsched.Waiting" if outcome == "wait" else "raftsched.Shutdown"
+    if outcome == "release" and any(one.family.journal for one in executions) and step.rng.random() < 0.5:
+        step.text, snooze_class = f"{step.text}, as the handler's own snooze", "raftsched.Snooze"
+        for one in executions:
+            world.model.snooze(one)
     command = command_pb2.Command()
     for token, adjacent in groupby(ids if outcome == "success" else (), world.tokens.get):
         own = list(adjacent)
@@ -471,7 +486,7 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
         if outcome in ("release", "wait"):
             failure.snooze, failure.retry_after_ms = True, 1
-            failure.error_classes.append("raftsched.Waiting" if outcome == "wait" else "raftsched.Shutdown")
+            failure.error_classes.append(snooze_class)
         else:
             failure.error, failure.permanent = "no such host", outcome == "permanent failure"
     world.node.apply(command)

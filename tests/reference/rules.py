@@ -29,9 +29,10 @@ RULES = {
     10: "`why` gives the true cause, and only commands that work.",
     11: "Nothing remains once everything has ended and all retention has passed.",
     12: "A spawn makes one list of children, a wait ends when it is over, and a cancel reaches the whole tree.",
-    13: "Concurrency limits count running executions, and no others.",
+    13: "Concurrency limits count running executions, and no others. A parent may borrow a descendant's place.",
     14: "A job key has at most one job that has begun and one that waits, and each send reaches the right one.",
     15: "A wait for a result ends exactly when polling would.",
+    16: "A journal has each call once. A handled failure is final, and progress resets the attempts.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -103,8 +104,16 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
         others = world.model.running(besides=one)
         return is_key_taken(one.spec, others) or is_tenant_full(one.spec, others)
 
+    def may_borrow(one: Execution) -> bool:
+        """Whether a descendant runs under each of its full limits."""
+        others = world.model.running(besides=one)
+        own = [other.spec for other in executions if other.state == "RUNNING" and one in other.job.ancestors]
+        has_key = is_key_taken(one.spec, own) or not is_key_taken(one.spec, others)
+        return has_key and (any(spec.tenant for spec in own) or not is_tenant_full(one.spec, others))
+
     for one in filter(is_blocked, taken):
-        raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
+        if not may_borrow(one):
+            raise RuleBroken(13, f"execution {one.id} was leased beyond a limit")
     for one in executions if len(taken) < asked else ():
         is_ready = one.state == "WAITING" and world.seen.executions[one.id].state == "PENDING"
         if is_ready and not is_blocked(one) and (one.deadline_ms is None or one.deadline_ms > world.model.now_ms):
@@ -317,4 +326,5 @@ THEN: dict[Check, int] = {
     tree_calls.trees_are_shown: 12,
     key_calls.keys_are_shown: 14,
     result_waits.waits_end_as_polls_do: 15,
+    tree_calls.journals_are_shown: 16,
 }
