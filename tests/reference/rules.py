@@ -108,7 +108,7 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
         """Whether a descendant runs under each of its full limits."""
         others = world.model.running(besides=one)
         own = [other.spec for other in executions if other.state == "RUNNING" and one in other.job.ancestors]
-        has_key = is_key_taken(one.spec, own) or not is_key_taken(one.spec, others)
+        has_key = not is_key_taken(one.spec, others)
         return has_key and (any(spec.tenant for spec in own) or not is_tenant_full(one.spec, others))
 
     for one in filter(is_blocked, taken):

@@ -87,7 +87,7 @@ class LimitWatch:
             if limit.rate:
                 self._take(slot, limit, context.now_ms)
         most, slot = profile.message.concurrency_limit, key_slot(profile.concurrency_key)
-        if profile.concurrency_key and self.leased[slot] > most and not self._may_borrow(context, job, slot):
+        if profile.concurrency_key and self.leased[slot] > most:
             raise Violation(f"more than {most} are leased under a concurrency key: {execution}")
 
     def _may_borrow(self, context: ApplyContext, job: int, slot: int) -> bool:

@@ -101,8 +101,9 @@ def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
         signal=request.signal,
         repeat=request.repeat,
         other_signals=request.other_signals,
-        strict=request.strict if request.HasField("strict") else None,
     )
+    if request.HasField("strict"):
+        wait.strict = request.strict
     if request.HasField("timeout"):
         wait.timeout_ms = validate.duration_ms(request.timeout, "timeout", low_ms=0, high_ms=limits.WAIT_TIMEOUT_MAX_MS)
     return command_pb2.Command(check_wait=wait)

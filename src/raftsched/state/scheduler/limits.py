@@ -73,9 +73,9 @@ def slots_of(profile: Profile) -> tuple[int, ...]:
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
 
-def slot_columns(profiles: ProfileColumns) -> list[Ints]:
-    """Like `slots_of` for many profiles, with a column for each scope."""
-    scopes = {"queue": _QUEUE, "tenant": _TENANT, "handler": _HANDLER, "concurrency_key": _KEY}
+def lendable_slots(profiles: ProfileColumns) -> list[Ints]:
+    """Like `slots_of` for many profiles, with a column for each scope but that of concurrency keys."""
+    scopes = {"queue": _QUEUE, "tenant": _TENANT, "handler": _HANDLER}
     return [profiles[field] | scope for field, scope in scopes.items()]
 
 

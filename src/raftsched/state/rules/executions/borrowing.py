@@ -1,6 +1,7 @@
 """Lets a ready parent *borrow* the place of a running descendant under a full concurrency limit. From level 5 on.
 
-Otherwise hung children could fill their tenant's limit, and the parent could never run to cancel them.
+Otherwise hung children could fill their tenant's limit, and the parent could never run to cancel them. A
+concurrency key is never borrowed, because applications use it as a lock.
 
 A parent that becomes ready while it has unfinished children waits in its lane like any execution, and gets a timer. If
 the timer finds a full limit, and a leased descendant under each full limit, it moves the parent to a ready queue that
@@ -17,7 +18,7 @@ from raftsched.model.suspicion import BORROWS, is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.scheduler.limits import slot_columns
+from raftsched.state.scheduler.limits import lendable_slots
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import families
 
@@ -106,14 +107,14 @@ def _leased_jobs(context: ApplyContext, slots: Set[int]) -> Iterator[tuple[int, 
     writer, wanted = context.writer, arrays.ints(sorted(slots))
     blocks = [rows.LeaseRow.unpack(value) for _, value in writer.cursor(context.tables.leases)]
     profiles = arrays.ints(sorted({profile for block in blocks for profile in block.profiles}))
-    matches = np.isin(slot_columns(context.catalog.columns(profiles)), wanted).any(axis=0)
+    matches = np.isin(lendable_slots(context.catalog.columns(profiles)), wanted).any(axis=0)
     relevant = set(profiles[matches].tolist())
     ids = arrays.unpack(b"".join(block.executions for block in blocks if not relevant.isdisjoint(block.profiles)))
     writer.written_rows += len(blocks)
     if not len(ids):
         return
     leased = context.executions.read(np.sort(ids))
-    for column in slot_columns(context.catalog.columns(leased["profile"])):
+    for column in lendable_slots(context.catalog.columns(leased["profile"])):
         for slot in slots & set(column.tolist()):
             yield slot, np.sort(leased["job"][column == slot]).tolist()
 

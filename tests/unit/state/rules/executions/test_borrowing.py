@@ -18,6 +18,12 @@ from tests.unit.state.support.parents import CHILDREN, Parent
 KEY = {"concurrency_key": "db", "concurrency_limit": 1}
 
 
+def limited(node: Node) -> dict[str, str]:
+    """Returns the settings of a tenant that runs one execution at a time."""
+    limits.put(node, limit_pb2.LIMIT_SCOPE_TENANT, "acme", concurrency=1)
+    return {"tenant": "acme"}
+
+
 def pass_a_second(node: Node) -> None:
     node.advance(1_000)
     node.fire()
@@ -42,7 +48,9 @@ def behind_child(node: Node, **settings: Any) -> tuple[Parent, Leased]:
 
 @pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
 @pytest.mark.parametrize("limit", ["TENANT acme", "TENANT *", "QUEUE default", "HANDLER h", ""])
-def test_only_the_parent_passes_a_limit_that_its_child_fills(node: Node, node_level: int, limit: str) -> None:
+def test_only_the_parent_passes_a_limit_that_its_child_fills_but_never_a_key(
+    node: Node, node_level: int, limit: str
+) -> None:
     settings = {"tenant": "acme"} if limit else KEY
     if limit:
         scope, name = limit.split()
@@ -58,14 +66,14 @@ def test_only_the_parent_passes_a_limit_that_its_child_fills(node: Node, node_le
     node.check()
     node.machine.commit()
     node.reopen()
-    assert [*lease(parent).executions] == [parent.id] * (node_level >= levels.LEVEL_5)
+    assert [*lease(parent).executions] == [parent.id] * (node_level >= levels.LEVEL_5 and settings != KEY)
     assert not lease(parent).executions
 
 
 @pytest.mark.parametrize("cause", ["signal", "fail_fast", "retry", "replay", "lost lease"])
 def test_it_does_not_matter_why_the_parent_is_ready(node: Node, cause: str) -> None:
-    parent, other_session = Parent(node, **KEY), node.open_session(QUEUE, CHILDREN)
-    parent.spawn(2, **KEY)
+    parent, other_session = Parent(node, **limited(node)), node.open_session(QUEUE, CHILDREN)
+    parent.spawn(2, **limited(node))
     if cause == "signal":
         parent.suspend(signal="stop")
         node.do(command_pb2.SignalJob(job=parent.job, signal="stop"))
@@ -86,11 +94,11 @@ def test_it_does_not_matter_why_the_parent_is_ready(node: Node, cause: str) -> N
 
 
 def test_each_ancestor_borrows_from_a_grandchild(node: Node) -> None:
-    parent = Parent(node, **KEY)
+    parent = Parent(node, **limited(node))
     ancestors = set()
     for _ in range(3):
         ancestors.add(parent.id)
-        parent.spawn(1, **KEY)
+        parent.spawn(1, **limited(node))
         parent.suspend(through_spawn=1, timeout_ms=1_000)
         parent.lease(CHILDREN)
     pass_a_second(node)
@@ -99,9 +107,9 @@ def test_each_ancestor_borrows_from_a_grandchild(node: Node) -> None:
 
 
 def test_the_parent_waits_if_another_job_has_taken_the_place_since(node: Node) -> None:
-    parent, child = behind_child(node, **KEY)
+    parent, child = behind_child(node, **limited(node))
     node.release(child.token, child.executions)
-    node.create(queue="other", **KEY)
+    node.create(queue="other", **limited(node))
     stranger = lease(parent, "other")
     for _ in range(3):
         assert not lease(parent).executions
@@ -123,7 +131,7 @@ def test_a_rate_limit_still_applies(node: Node) -> None:
 
 
 def test_a_released_parent_borrows_again_even_after_a_clock_rewind(node: Node) -> None:
-    parent, _ = behind_child(node, **KEY)
+    parent, _ = behind_child(node, **limited(node))
     assert not node.release(lease(parent).token, [parent.id])
     node.rewind(3_600_000)
     node.tick()
@@ -132,7 +140,7 @@ def test_a_released_parent_borrows_again_even_after_a_clock_rewind(node: Node) -
 
 
 def test_a_cancelled_borrower_leaves_no_timer(node: Node) -> None:
-    parent, _ = behind_child(node, **KEY)
+    parent, _ = behind_child(node, **limited(node))
     node.do(cancel_command(parent.job))
     node.advance(2_000)
     node.tick()
@@ -146,7 +154,7 @@ def test_a_replica_that_keeps_restarting_grants_the_same_leases(node: Node, tmp_
     for number in range(6):
         settings = {"tenant": f"t{number % 2}", "concurrency_key": f"k{number}", "concurrency_limit": 1}
         parents.append(parent := Parent(node, **settings))
-        parent.spawn(2, **settings)
+        parent.spawn(2, **settings | {"concurrency_key": f"child{number}"})
         parent.suspend(signal="stop")
     children = lease(parent, CHILDREN)
     limits.put(node, limit_pb2.LIMIT_SCOPE_TENANT, "*", concurrency=1, rate_per_s=1, burst=2)
