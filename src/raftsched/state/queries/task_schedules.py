@@ -18,8 +18,9 @@ from raftsched.state.queries.cluster import list_workers
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys, job_table, task_versions
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import get_declaration, owned_keys
+from raftsched.store.jobs.names import current_job
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.v1 import apply_pb2
@@ -85,7 +86,8 @@ class Decision:
         declared = get_declaration(self._view, self._key(schedule.name)) or Declaration()
         state = self._state(declared)
         has_ended = state == rows.JOB_COMPLETED and declared.task_definition in (b"", schedule.definition)
-        if schedule.is_finite and not is_starting and (has_ended or state is None):
+        is_deleted = state is None and not self._was_removed(schedule.name)
+        if schedule.is_finite and not is_starting and (has_ended or is_deleted):
             # The schedule has reached its end, and its job may have been deleted.
             return False
         is_same = declared.task_definition == schedule.definition
@@ -183,6 +185,11 @@ class Decision:
 
     def _key(self, name: str) -> bytes:
         return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, self._namespace, name)
+
+    def _was_removed(self, name: str) -> bool:
+        """Whether the name's last job was pruned, which also deletes its declaration."""
+        packed_job = current_job(self._view, self._namespace, name)
+        return packed_job is not None and retirement_flags.is_retired(self._view, packed_job)
 
     def _state(self, declared: Declaration) -> int | None:
         job_row = job_table.get(self._view, keys.pack_id(declared.id))

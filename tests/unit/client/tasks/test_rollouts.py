@@ -300,6 +300,19 @@ async def test_a_finite_schedule_starts_although_the_first_session_is_lost(fleet
     assert await fleet.stored() == {"a": 1}
 
 
+async def test_a_removed_finite_schedule_returns_with_its_worker(fleet: Fleet) -> None:
+    await fleet.start({})
+    fleet.stop(cut_off := await fleet.start({"a": 1}, every=20, max_runs=1))
+    await fleet.wait()
+    assert await fleet.stored() == {}
+    cut_off.session = fleet.open_session(cut_off.code)
+    fleet.workers.append(cut_off)
+    await fleet.wait(30)
+    await fleet.client.delete("a")
+    await fleet.wait()
+    assert (await fleet.stored(), fleet.ran) == ({}, [("a", 40)])
+
+
 async def test_a_rollback_continues_a_schedule_that_the_newer_version_has_ended(fleet: Fleet) -> None:
     early, late = (datetime.fromtimestamp(START_MS / 1000 + seconds, UTC) for seconds in (6, 26))
     await fleet.start({"a": 1}, every=EVERY_S, end=late)
