@@ -28,6 +28,7 @@ from raftsched.state.queries.task_schedules import Decision, application_of
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import task_versions
+from raftsched.store.jobs.names import current_job
 from raftsched.v1 import apply_pb2, job_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB, SyncSchedulesRequest, SyncSchedulesResponse
 
@@ -168,7 +169,7 @@ class _Planner:
             plan.writes = True
             plan.finish(ctx)
         plan.declared.task_definition, plan.change.task_revision = definition, self._decide(ctx).revision
-        if plan.result.outcome == apply_pb2.ENSURE_OUTCOME_REVIVED:
+        if plan.result.outcome in (apply_pb2.ENSURE_OUTCOME_CREATED, apply_pb2.ENSURE_OUTCOME_REVIVED):
             _keep_pause(plan, ctx)
         for pause in plan.change.pauses:
             plan.command.audit.changes.add(field="note", after=pause.note)
@@ -183,7 +184,8 @@ class _Planner:
 
 
 def _keep_pause(plan: Plan, ctx: PlanContext) -> None:
-    """Pauses the new job if, by the audit trail, the job that it follows was cancelled while paused."""
-    if record := audit.last_pause(ctx.view, plan.declared.id, keys.MAX_MS - 1):
+    """Pauses the new job if, by the audit trail, the name's last job was cancelled or pruned while paused."""
+    packed_job = current_job(ctx.view, plan.declared.namespace, plan.declared.name)
+    if packed_job and (record := audit.unresumed_pause(ctx.view, keys.unpack_id(packed_job))):
         plan.change.pauses.add(note=next((one.after for one in record.changes if one.field == "note"), ""))
         plan.result.paused = True

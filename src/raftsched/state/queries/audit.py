@@ -7,9 +7,9 @@ begins with a fixed-size *head*, which has the time and the newest job id after 
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import groupby, islice, takewhile
+from itertools import chain, groupby, islice, takewhile
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys
@@ -105,7 +105,18 @@ def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | 
 
     Returns None if the job was paused automatically, or if the record has expired.
     """
-    for record in list_records(view, RecordFilter(job=job, end_ms=paused_ms + 1), limit=100).records:
+    return _pause_in(list_records(view, RecordFilter(job=job, end_ms=paused_ms + 1), limit=100).records)
+
+
+def unresumed_pause(view: View, job: int) -> audit_pb2.AuditRecord | None:
+    """Returns the record of the job's last pause, unless it was resumed. May read all of the job's records."""
+    changes = _linked(view, audit_rows.job_subject(job), keys.MAX_ID)
+    creation = _creation(view, view.tables.audit, job, keys.MAX_ID)
+    return _pause_in(audit_rows.unpack(*item) for item in chain(changes, creation))
+
+
+def _pause_in(newest_first: Iterable[audit_pb2.AuditRecord]) -> audit_pb2.AuditRecord | None:
+    for record in newest_first:
         verb = record.action.partition(".")[2]
         if verb.startswith(("pause", "resume")):
             return record if verb.startswith("pause") else None

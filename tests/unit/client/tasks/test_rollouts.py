@@ -275,6 +275,18 @@ async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
     assert (await fleet.client.get("a")).state is JobState.SCHEDULED
 
 
+@pytest.mark.parametrize("updates", [0, 101])
+async def test_a_pause_outlasts_a_removal_by_an_earlier_release(fleet: Fleet, updates: int) -> None:
+    await fleet.client.apply([JobSpec("a", name="a", every=EVERY_S)], application="tasks.shop")
+    await fleet.client.pause("a", "deletes too much")
+    for number in range(updates):
+        await fleet.client.update("a", labels={"vote": str(number)})
+    await fleet.client.apply([], application="tasks.shop", prune=True)
+    await fleet.start({"a": 1})
+    await fleet.wait()
+    assert ((await fleet.client.get("a")).pause_note, fleet.ran) == ("deletes too much", [])
+
+
 async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> None:
     await fleet.start({"a": 1})
     await fleet.client.update("a", priority=7)
