@@ -126,6 +126,8 @@ class World:
         """Returns a snapshot of the current state, without consuming its events."""
         batch = self.new_events()
         jobs = {job.id: job for job in self.client.list(namespace="*", page_size=1_000)}
+        # A list does not set `awaits_replay`.
+        jobs |= {job.id: self.client.get(job.id) for job in jobs.values() if job.state == "UPSTREAM_FAILED"}
         executions = {one.id: one for one in self.client.find_executions(namespace="*", page_size=1_000)}
         return Seen(jobs, executions, [*batch], batch.index)
 
