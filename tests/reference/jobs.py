@@ -223,7 +223,8 @@ class Execution:
 
     @property
     def refuses_replay(self) -> bool:
-        return self.is_cut_off or (self.job.is_handled and self.job.is_needed and self.job.parent.strict)
+        job = self.job
+        return self.is_cut_off or job.is_being_handled or (job.is_handled and job.is_needed and job.parent.strict)
 
     @property
     def signals(self) -> dict[str, bytes]:
@@ -366,6 +367,14 @@ class Job:
     def is_handled(self) -> bool:
         """Whether it has failed, and its parent has gone past that failure."""
         return bool(self.ancestors) and self in self.parent.family.handled
+
+    @property
+    def is_being_handled(self) -> bool:
+        """Whether its strict parent runs, has got a failure of its spawn, and has not gone on yet."""
+        if not (self.ancestors and self.parent.strict and self.parent.state == "RUNNING"):
+            return False
+        got = [one for one in self.parent.family.journal.values() if one.run == self.parent.run and not one.is_handled]
+        return any(self in spawn.children for one in got for spawn in one.failed_spawns)
 
     @property
     def has_fired(self) -> bool:

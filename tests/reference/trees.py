@@ -140,7 +140,7 @@ class Trees(Journals):
     def is_superseded(self, dead_letter: Execution) -> bool:
         """Whether bulk replays skip it."""
         job = dead_letter.job
-        return job.is_handled and (job.parent.strict or job.is_needed)
+        return job.is_being_handled or (job.is_handled and (job.parent.strict or job.is_needed))
 
     def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
         if execution.is_resolved or not super().replay(execution, keep_progress=keep_progress):

@@ -125,6 +125,9 @@ def _check(
     job = rows.number_at(execution_row, rows.EXECUTION_JOB)
     if trees.parent_refuses_replay(context.writer, context.executions, job, in_bulk=False):
         raise IllegalTransition(f"{superseded.HANDLED}; discard it", field=field, job=str(job), execution=execution)
+    if trees.is_being_handled(context.writer, context.executions, job):
+        problem = f"{superseded.BEING_HANDLED}; try again after that run"
+        raise IllegalTransition(problem, field=field, job=str(job), execution=execution)
 
 
 def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:

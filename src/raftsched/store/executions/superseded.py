@@ -10,6 +10,7 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.replayable_keys import outdated_by
 
 HANDLED = "its parent has handled this failure and gone on, so a replay could do the work twice"
+BEING_HANDLED = "its parent is running and may be handling this failure, so a replay could do the work twice"
 
 
 def reason(reads: Reads, executions: ExecutionReader, execution_row: bytes) -> str:
@@ -19,6 +20,8 @@ def reason(reads: Reads, executions: ExecutionReader, execution_row: bytes) -> s
     job = rows.number_at(execution_row, rows.EXECUTION_JOB)
     if trees.parent_refuses_replay(reads, executions, job, in_bulk=True):
         return HANDLED
+    if trees.is_being_handled(reads, executions, job):
+        return BEING_HANDLED
     if level_of(reads) >= levels.OUTDATED_DEAD_LETTERS and (newer := outdated_by(reads, job)):
         return f"job {newer} is a newer job with the same job key, so a replay could overwrite newer work"
     return ""

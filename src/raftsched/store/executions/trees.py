@@ -4,7 +4,8 @@ Rules and queries share this. A rule passes its context's `executions`, which al
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.store import keys
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families, family_walks, journals
 from raftsched.store.executions.families import ChildRange, Family
@@ -53,6 +54,19 @@ def journal_that_handled(reader: Reads, job: int) -> StoredJournal | None:
     key = families.get_spawn(reader, siblings.family, siblings.spawn).key
     spawned = journals.find(reader, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, key))
     return journal if spawned and spawned.handled_showings > families.showings_before(reader, siblings, job) else None
+
+
+def is_being_handled(reader: Reads, executions: ExecutionReader, job: int) -> bool:
+    """Whether a strict parent's current run has got a failure of this child's spawn, and may yet begin a fallback."""
+    if (siblings := families.range_of(reader, job)) is None:
+        return False
+    journal = journals.of_execution(reader, families.get(reader, siblings.family).execution)
+    if journal is None or not journal.strict or not (parent_row := executions.get(keys.pack_id(journal.execution))):
+        return False
+    if parent_row[rows.EXECUTION_STATUS] not in (ExecutionState.LEASED, ExecutionState.RUNNING):
+        return False
+    got = journals.unhandled(reader, journal.id, rows.number_at(parent_row, rows.EXECUTION_TOKEN))
+    return any(siblings.spawn in stored.entry.failed_spawns for stored in got)
 
 
 def parent_refuses_replay(reader: Reads, executions: ExecutionReader, job: int, *, in_bulk: bool) -> bool:

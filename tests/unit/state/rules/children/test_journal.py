@@ -261,6 +261,14 @@ def test_a_handled_child_is_replayed_by_itself_only_if_its_parent_is_not_strict(
         assert flow.check(through_spawn=1, strict=strict) == WAIT_OUTCOME_SUSPEND
 
 
+def test_a_child_is_not_replayed_while_its_strict_parent_may_begin_a_fallback(node: Node) -> None:
+    flow = Flow(node)
+    replay = flow.see_a_child_fail(strict=True)
+    node.refused(IllegalTransition, replay)
+    flow.die()
+    node.want(Replayed, replay)
+
+
 def test_only_a_small_spawn_has_its_results_in_the_journal(node: Node) -> None:
     flow = Flow(node)
     flow.spawn(2, "small")
