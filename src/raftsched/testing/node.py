@@ -80,6 +80,8 @@ class _PolledCore(Core):
         peers = _NoPeers(self._wake)
         super().__init__(config, cast("TcpPeers", peers), asyncio.get_running_loop(), loop_side)
         self._clock = clock
+        # The error that has stopped the core. The event loop only logs an error of a wake-up.
+        self.failure: Exception | None = None
         # True while iterations are scheduled or running.
         self.is_busy = False
         # A wake-up normally calls `quiesce`, which also does the work that the engine has deferred by a timer. This
@@ -119,10 +121,16 @@ class _PolledCore(Core):
 
     def do_due_work(self) -> None:
         """Runs iterations until the engine asks to wait."""
+        if self.failure is not None:
+            raise self.failure
         self._wait_s = 0.0
         while not self._stopping and (self._wait_s <= 0 or not self._inbox.empty()):
             self._clock.monotonic_s += _ITERATION_S
-            self._iterate()
+            try:
+                self._iterate()
+            except Exception as error:
+                self.failure = error
+                raise
 
     def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:  # noqa: ARG002
         """Always wakes the core, because no timer would."""

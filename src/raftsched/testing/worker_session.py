@@ -183,6 +183,8 @@ class WorkerSession:
         """Returns once no message is in flight, and the runner has either reached its handler or finished."""
         while True:
             await asyncio.sleep(0)
+            if self._node.core.failure is not None:
+                raise self._node.core.failure
             for forwarder in self._forwarders:
                 if forwarder.done():
                     forwarder.result()

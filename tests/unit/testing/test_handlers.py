@@ -251,3 +251,19 @@ def test_misuse_is_refused_with_advice(app: Worker, cluster: LocalCluster) -> No
     cluster.close()
     with pytest.raises(RuntimeError, match="closed"):
         cluster.run_one()
+
+
+def test_a_failure_of_the_node_reaches_the_test(
+    app: Worker, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_arguments: object) -> None:
+        raise OSError("the disk is broken")
+
+    @app.handler("break")
+    def break_node(_context: Context) -> None:
+        monkeypatch.setattr(type(cluster._node.core.machine), "apply_entry", fail)
+
+    cluster.add_worker(app)
+    cluster.client.create("break")
+    with pytest.raises(OSError, match="the disk is broken"):
+        cluster.run_until_idle()
