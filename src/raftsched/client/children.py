@@ -97,7 +97,8 @@ class Children(Generic[R_co]):
             elif child.state not in _FAILED_STATES:
                 break
             elif not skip_failed:
-                raise self._error_for(child)
+                cause = await self._first_failure(calls) if child.state == job_pb2.JOB_STATE_CANCELLED else None
+                raise cause or self._error_for(child)
             ended += 1
         # The list is also short while the cluster is still creating the jobs of a large spawn.
         if ended < self._count:
@@ -106,13 +107,11 @@ class Children(Generic[R_co]):
             raise permanent(NoResult(f"Child {ended} is unfinished: wait for all children before reading results."))
 
     async def _first_failure(self, calls: Calls) -> ChildFailed | None:
-        # If an earlier run went on to cancel the other children, those have failed too by now. This run must get the
-        # same error as that run.
-        prefers_dead_letter = self._run.journal.find(self._cancel_call) is not None
+        """Prefers a dead letter, because an earlier run may have cancelled the other children after this error."""
         first = None
         async with aclosing(self._list(calls, failed_only=True)) as failed:
             async for child in failed:
-                if child.state == job_pb2.JOB_STATE_DEAD_LETTER or not prefers_dead_letter:
+                if child.state == job_pb2.JOB_STATE_DEAD_LETTER:
                     return self._error_for(child)
                 first = first or child
         return None if first is None else self._error_for(first)
@@ -137,7 +136,8 @@ class Children(Generic[R_co]):
         await run.admit(calls)
         if run.is_strict:
             refuse_in_step("cancel")
-        run.failures.calls += 1
+        run.failures.begin_call()
+        run.failures.end_serial_call()
         run.failures.noticed.add(self._spawn)
         if await run.look_up(calls, self._cancel_call) is None:
             await run.ask(calls, child_pb2.CancelChildrenRequest(**run.lease, spawn=self._spawn))

@@ -107,3 +107,6 @@ class HandlerCall:
             self.returned, self.error = await self._function(self.context, self.context.payload), None
         except BaseException as error:  # noqa: BLE001 - the runner raises it again
             self.error = error
+        # The runner would wait for the handler's remaining steps, but this event loop stands still by then.
+        if (family := self.context.family) is not None and self.context.stop_reason is None:
+            await family.run.close(family.run.calls, self.error)

@@ -333,3 +333,84 @@ def test_a_chain_sends_no_remembered_call(flow: Flow, on_request: list[Any]) -> 
     assert flow.start(parent).state == "SUCCEEDED"
     each = {"GetJournal": 1, "Claim": 1, "Complete": 1, "SpawnChildren": 2, "CheckWait": 2, "ListChildren": 1}
     assert Counter(methods) == {method: 5 * count for method, count in each.items()}
+
+
+def test_results_never_blame_a_child_that_the_handler_went_on_to_cancel(flow: Flow) -> None:
+    def parent(ctx: Context) -> None:
+        parts = ctx.spawn([ENDLESS, flow.task.prepare("b")])
+        ctx.wait(fail_fast=True, allow_failures=True)
+        try:
+            list(parts.results())
+        except ChildFailed as error:
+            flow.act(error.metadata["error_class"])
+            parts.cancel()
+        ctx.wait(signal="go")
+
+    flow.down = {"b"}
+    flow.start(parent)
+    assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["ConnectionError"] * 2)
+
+
+@pytest.mark.parametrize("overlaps", [True, False])
+def test_a_concurrent_failure_is_final_after_its_compensation(flow: Flow, overlaps: bool) -> None:
+    async def parent(ctx: Context) -> None:
+        undone = asyncio.Event()
+        steps = ctx.step_async("hotel", undone.wait if overlaps else int), ctx.step_async("car", flow.act, "car")
+        try:
+            _, error = await asyncio.gather(*steps, return_exceptions=not overlaps)
+        except ConnectionError:
+            await ctx.step_async("undo", undone.set)
+            raise
+        await ctx.step_async("undo", undone.set)
+        raise error
+
+    flow.down = {"car"}
+    flow.start(parent)
+    assert (flow.replay().error_class, flow.effects) == ("ConnectionError", [])
+
+
+def test_a_failure_in_gather_lets_the_other_steps_finish_and_begins_no_more(flow: Flow) -> None:
+    async def parent(ctx: Context) -> None:
+        async def slow() -> None:
+            flow.act("slow")
+            await ended.wait()
+            for name in "abc":
+                await ctx.step_async(name, int)
+
+        async def branch() -> None:
+            await ctx.step_async("slow", slow)
+            await ctx.step_async("next", flow.act, "next")
+
+        ended = asyncio.Event()
+        try:
+            await asyncio.gather(ctx.step_async("card", flow.act, "card"), branch())
+        finally:
+            flow.down.clear()
+            ended.set()
+
+    flow.down = {"card"}
+    assert (flow.start(parent).state, sorted(flow.effects)) == ("SUCCEEDED", ["card", "next", "slow"])
+
+
+@pytest.mark.parametrize("failures", [1, 100])
+def test_a_lost_attribute_costs_a_handler_that_is_not_strict_no_attempt(flow: Flow, failures: int) -> None:
+    def charge() -> None:
+        flow.act("try")
+        if len(flow.effects) <= failures:
+            error = ConnectionError()
+            error.answered = asyncio.Event()
+            raise error
+
+    def parent(ctx: Context) -> None:
+        for _ in range(2):
+            try:
+                ctx.step("card", charge)
+                break
+            except ConnectionError as error:
+                if error.answered.is_set():
+                    raise
+        ctx.wait(signal="go")
+
+    flow.start(parent, strict=False)
+    flow.cluster.raise_errors = True
+    assert (flow.signal().state, len(flow.effects)) == ("SUCCEEDED", 2 if failures == 1 else 4)

@@ -1,6 +1,7 @@
 """Decides which failures of steps and children a run has gone past without handling them (rules J9 and J10)."""
 
 import asyncio
+import sys
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -24,6 +25,10 @@ class Failures:
         self._is_strict = is_strict
         # The number of steps, spawns, waits and cancels that the run has begun.
         self.calls = 0
+        # `calls` at the end of the last call that was not concurrent.
+        self._serial_calls = 0
+        # The ids of the errors in whose `except` or `finally` blocks the handler has begun a call.
+        self._caught: set[int] = set()
         # The spawns whose failures the handler has asked for or allowed, and those that it has read or cancelled.
         self.noticed: set[int] = set()
         # By the error's id, since an exception need not be hashable.
@@ -32,6 +37,13 @@ class Failures:
         self._reported: set[int] = set()
         self._last_reported: set[int] = set()
         self._steps_since_wait: list[_Failure] = []
+
+    def begin_call(self) -> None:
+        self.calls += 1
+        self._caught.update(id(one.error) for one in self._sources(sys.exception(), set()))
+
+    def end_serial_call(self) -> None:
+        self._serial_calls = self.calls
 
     def add_step(self, error: BaseException, name: str, *, is_concurrent: bool, is_remembered: bool) -> None:
         failure = _Failure(error, self.calls, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
@@ -58,7 +70,7 @@ class Failures:
         """Returns the steps and spawns to name if the handler ends with this error."""
         sources, spawns = list(self._sources(error, set())), self.ignored_spawns
         if self._is_strict:
-            sources = [one for one in sources if one.is_concurrent or (one.spawn and one.calls == self.calls)]
+            sources = [one for one in sources if not self._has_gone_past(one)]
         elif not sources:
             sources, spawns = self._steps_since_wait, spawns | self._last_reported
         if any(one.is_concurrent for one in sources):
@@ -67,6 +79,20 @@ class Failures:
             sources = [*sources, *(one for one in cancelled if any(one.calls == source.calls for source in sources))]
         steps = {one.step for one in sources if one.step and self._may_count_as_handled(one)}
         return steps, spawns | {one.spawn for one in sources if one.spawn}
+
+    def is_for_lost_attribute(self, error: BaseException, steps: set[str]) -> bool:
+        """Whether the handler has failed to read an attribute in the remembered error of one of these steps."""
+        return isinstance(error, AttributeError) and any(
+            error.obj is owner and owner is not None
+            for one in self._raised.values()
+            if one.is_remembered and one.step in steps
+            for owner in (one.error, one.error.__cause__, *vars(one.error).values())
+        )
+
+    def _has_gone_past(self, failure: _Failure) -> bool:
+        if failure.is_concurrent:
+            return failure.calls < self._serial_calls or id(failure.error) in self._caught
+        return not failure.spawn or failure.calls < self.calls
 
     def _may_count_as_handled(self, failure: _Failure) -> bool:
         return failure.is_remembered or failure.is_concurrent or failure.calls < self.calls

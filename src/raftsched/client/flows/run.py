@@ -32,6 +32,7 @@ from raftsched.client.errors import (
 from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
+from raftsched.client.flows.step_errors import is_partial
 from raftsched.client.notes import Notes
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -42,6 +43,7 @@ logger = logging.getLogger(__name__)
 _FULL_DISKS_SNOOZE_S = 30
 _RECENT_PATCH_S = 3_600
 _NEWER_CODE_SNOOZE_S = 5
+_LOST_ATTRIBUTE_SNOOZE_S = 1
 # The cluster's limits; see child.proto.
 _PAGE_ENTRIES = 1_000
 _MAX_UNHANDLED = 1_000
@@ -62,6 +64,12 @@ class Operation:
     has_failed: bool = False
     # Each is resolved when the operation ends.
     waiters: list[Future[None]] = field(default_factory=list)
+    loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
+
+    @property
+    def can_end(self) -> bool:
+        """False if the handler has left the operation behind in an event loop that has stopped."""
+        return self.loop is None or self.loop.is_running()
 
 
 class Run:
@@ -95,6 +103,7 @@ class Run:
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
         self._has_warned = False
+        self._is_closed = False
         self._has_concluded = False
         # Guards the fields below.
         self.lock = threading.Lock()
@@ -148,6 +157,9 @@ class Run:
         await self.wait_for(calls, lambda operation: operation.has_failed)
         if self._refusal is not None:
             self._refuse(self._refusal)
+        if self._is_closed and not in_step.get():
+            # The call would make the cluster take the run's failures for handled.
+            raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
         if self.is_strict:
             self.require_journal("A strict handler")
 
@@ -172,7 +184,7 @@ class Run:
                 other.is_concurrent = operation.is_concurrent = True
             self.used.add((kind, name))
             self._running.add(operation)
-            self.failures.calls += 1
+            self.failures.begin_call()
         try:
             yield operation
         except BaseException:
@@ -181,6 +193,8 @@ class Run:
         finally:
             with self.lock:
                 self._running.remove(operation)
+                if not operation.is_concurrent:
+                    self.failures.end_serial_call()
             for waiter in operation.waiters:
                 if waiter.set_running_or_notify_cancel():
                     waiter.set_result(None)
@@ -242,21 +256,42 @@ class Run:
                 raise
             self.end(error)
 
+    async def close(self, calls: Calls, error: BaseException | None) -> None:
+        """Waits for the steps whose outcomes must be stored before the handler's own. Only inner steps begin later."""
+        self._is_closed = True
+        # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
+        awaits_all = self.is_strict and isinstance(error, Exception)
+        await self.wait_for(calls, lambda one: one.can_end and (one.has_failed or (awaits_all and one.has_begun)))
+
     async def conclude(self, calls: Calls, error: BaseException | None) -> BaseException | None:
         """Takes what the handler has raised, or None after a return, and returns what to report. Safe to repeat."""
         if self.ending is None and self.has_journal and not self._has_concluded:
             self._has_concluded = True
-            await self.wait_for(calls, lambda operation: operation.has_failed)
+            await self.close(calls, error)
             if error is not None:
-                steps, spawns = (sorted(named)[:_MAX_UNHANDLED] for named in self.failures.unhandled(error))
-                if steps or spawns:
-                    await self._amend(calls, unhandled_steps=steps, unhandled_spawns=spawns)
+                await self._name_unhandled(calls, error)
             else:
                 try:
                     await self._check_return(calls)
                 except (JournalMismatch, Suspended):
                     return self.ending
         return error if self.ending is None else self.ending
+
+    async def _name_unhandled(self, calls: Calls, error: BaseException) -> None:
+        """Applies rule J10."""
+        steps, spawns = self.failures.unhandled(error)
+        if not self.is_strict:
+            newest = self.journal.newest_steps.values()
+            incomplete = {entry.name for entry in newest if entry.handled and is_partial(entry.error)}
+            if self.failures.is_for_lost_attribute(error, incomplete):
+                # In release 0.4.0 the handler got original errors in every run, so this must cost it no attempt.
+                text = f"Failed steps run again, because a remembered error is incomplete: {error}"
+                steps, spawns, self.ending = incomplete, set(), Snooze(_LOST_ATTRIBUTE_SNOOZE_S, text)
+                await self._warn(calls, text)
+        if steps or spawns:
+            await self._amend(
+                calls, unhandled_steps=sorted(steps)[:_MAX_UNHANDLED], unhandled_spawns=sorted(spawns)[:_MAX_UNHANDLED]
+            )
 
     async def _check_return(self, calls: Calls) -> None:
         if not self.ends_early and (missed := self.journal.missed_at_return()) is not None:

@@ -7,7 +7,8 @@ in attributes. No `__init__` runs during the rebuilding, because its parameters 
 import asyncio
 import json
 import logging
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from types import MemberDescriptorType
 from typing import Any
 
@@ -28,6 +29,9 @@ _PART_LIMITS_BYTES = (4096, 512, 64)
 _MAX_ERRORS = 20
 # The details of a step that the handler has cancelled, as `asyncio.timeout` does.
 INTERRUPTED = b'{"interrupted":true}'
+# The start of the details of an error that has lost an attribute.
+_PARTIAL = b'{"partial":true'
+_SECRET_HEADER = re.compile("cookie|auth|token|secret|key|session", re.IGNORECASE)
 
 
 def stored_error(error: BaseException) -> StepError:
@@ -35,7 +39,8 @@ def stored_error(error: BaseException) -> StepError:
         return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
     stored = StepError(message=truncate(_text(error)), error_class=class_names(error)[0])
     for limit_bytes in _PART_LIMITS_BYTES:
-        details = to_compact_json({"python": _Writer(limit_bytes).records(error)}).encode(errors="replace")
+        records = (writer := _Writer(limit_bytes)).records(error)
+        details = to_compact_json({"partial": writer.is_partial, "python": records}).encode(errors="replace")
         if len(details) <= _MAX_DETAILS_BYTES:
             stored.details = details
             break
@@ -51,9 +56,15 @@ def rebuilt_error(stored: StepError) -> BaseException:
     return StepFailed(stored.message, stored.error_class)
 
 
+def is_partial(stored: StepError) -> bool:
+    """Whether the rebuilt error lacks an attribute of the original."""
+    return stored.details.startswith(_PARTIAL)
+
+
 class _Writer(Shapes):
     def __init__(self, limit_bytes: int) -> None:
         super().__init__("an error")
+        self.is_partial = False
         self._limit_bytes = limit_bytes
         self._errors: list[BaseException] = []
 
@@ -75,19 +86,34 @@ class _Writer(Shapes):
     def _record(self, error: BaseException) -> dict[str, Any]:
         classes = [name_of(kind) for kind in type(error).__mro__ if issubclass(kind, BaseException)]
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        attributes = {name: part for name, value in _attributes(error) if (part := self._part(value))}
+        if "response" in vars(error) and "response" not in attributes:
+            with _Optional("its response"):
+                attributes["response"] = self._response(vars(error)["response"])
         return {
             "classes": classes[:MAX_CLASSES],
             "text": truncate(_text(error), self._limit_bytes),
             "members": list(filter(None, map(self._part, members))),
             "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in error.args],
-            "attributes": {name: part for name, value in _attributes(error) if (part := self._part(value))},
+            "attributes": attributes,
         }
+
+    def _response(self, response: Any) -> tuple[Any, Shape]:
+        """Keeps an HTTP response's status, body and headers. Its other objects, such as the request, have secrets."""
+        simple = {name: one for name, one in vars(response).items() if isinstance(one, int | str | bytes | None)}
+        parts = {name: part for name, one in simple.items() if (part := self._part(one))}
+        if isinstance(headers := vars(response).get("headers"), Mapping):
+            public = {name: one for name, one in headers.items() if not _SECRET_HEADER.search(name)}
+            if part := self._part(public):
+                parts["headers"] = part, ["mapping", name_of(type(headers))]
+        return parts, ["object", name_of(type(response))]
 
     def _part(self, value: object) -> tuple[Any, Shape] | None:
         with _Optional(f"a {type(value).__name__}"):
             part = self.split(value)
             if len(to_compact_json(part)) <= self._limit_bytes:
                 return part
+        self.is_partial = True
         return None
 
 
@@ -98,7 +124,16 @@ class _Reader(Shapes):
         self._errors: dict[int, BaseException] = {}
 
     def join(self, plain: Any, shape: Shape) -> Any:
-        return self.error(plain) if shape == ["error", None] else super().join(plain, shape)
+        kind: Any
+        match shape:
+            case ["error", None]:
+                return self.error(plain)
+            case ["mapping", name] if kind := loaded_class(name, Mapping):
+                return kind(self.join(*plain))
+            case ["object", name] if kind := loaded_class(name):
+                vars(rebuilt := object.__new__(kind)).update({key: self.join(*part) for key, part in plain.items()})
+                return rebuilt
+        return super().join(plain, shape)
 
     def error(self, index: int) -> BaseException:
         if index not in self._errors:

@@ -13,7 +13,7 @@ from raftsched.client.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.flows import transactions
 from raftsched.client.flows.journal import STEP, Identity
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
-from raftsched.client.flows.step_errors import INTERRUPTED, rebuilt_error, stored_error
+from raftsched.client.flows.step_errors import INTERRUPTED, is_partial, rebuilt_error, stored_error
 from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.fields import build
@@ -72,13 +72,18 @@ class _Step:
         self._operation = operation
         self._identity = Identity(STEP, name, steps.repeats[name])
         self._is_nested = in_step.get()
+        if (entry := self._run.journal.find(self._identity)) is not None and entry.concurrent:
+            operation.is_concurrent = True
         # A cancellation that `_ask` has delayed.
         self._cancellation: asyncio.CancelledError | None = None
 
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         """Returns the step's encoded result, or raises its error."""
-        if (entry := await self._run.look_up(self._calls, self._identity)) is not None:
-            return await self._remembered(entry)
+        while (entry := await self._run.look_up(self._calls, self._identity)) is not None:
+            if self._run.is_strict or not self._is_outdated(entry):
+                return await self._remembered(entry)
+            self._steps.repeats[entry.name] += 1
+            self._identity = self._identity._replace(repeat=entry.repeat + 1)
         claim = await self._claim()
         stored = claim.result if claim.completed else await self._perform(function, codec)
         if self._cancellation is not None:
@@ -87,6 +92,10 @@ class _Step:
                 self._run.snooze(0, f"{self._identity} was cancelled just after it had succeeded")
             raise self._cancellation
         return stored
+
+    def _is_outdated(self, entry: child_pb2.JournalEntry) -> bool:
+        """Whether the handler may not recognize this error, and a later try has succeeded or is still open (J3)."""
+        return entry.handled and is_partial(entry.error) and not self._run.journal.newest_steps[entry.name].handled
 
     async def _remembered(self, entry: child_pb2.JournalEntry) -> bytes:
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:

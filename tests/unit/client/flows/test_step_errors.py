@@ -8,6 +8,7 @@ import urllib.error
 from dataclasses import dataclass
 from decimal import Decimal
 
+import httpx
 import pydantic
 import pytest
 from django.core.exceptions import ValidationError
@@ -104,3 +105,12 @@ def test_pydantics_error_keeps_its_class() -> None:
 def test_an_error_of_another_sdk_is_a_step_failed(details: bytes) -> None:
     copy = rebuilt_error(StepError(message="no", error_class="TypeError", details=details))
     assert (type(copy), str(copy), copy.error_class) == (StepFailed, "no", "TypeError")
+
+
+def test_an_http_error_keeps_its_response_without_credentials() -> None:
+    request = httpx.Request("POST", "https://shop.example", headers={"Authorization": "hidden"}, content="hidden")
+    response = httpx.Response(429, headers={"Retry-After": "7", "Set-Cookie": "a=hidden"}, json=[1], request=request)
+    stored = stored_error(httpx.HTTPStatusError("slow down", request=request, response=response))
+    copy = rebuilt_error(stored).response
+    assert (copy.status_code, copy.headers["RETRY-AFTER"], copy.json(), copy.text) == (429, "7", [1], "[1]")
+    assert b"hidden" not in stored.details
