@@ -137,7 +137,6 @@ class Children(Generic[R_co]):
         if run.is_strict:
             refuse_in_step("cancel")
         run.failures.begin_call()
-        run.failures.end_serial_call()
         run.failures.noticed.add(self._spawn)
         if await run.look_up(calls, self._cancel_call) is None:
             await run.ask(calls, child_pb2.CancelChildrenRequest(**run.lease, spawn=self._spawn))

@@ -351,18 +351,15 @@ def test_results_never_blame_a_child_that_the_handler_went_on_to_cancel(flow: Fl
     assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["ConnectionError"] * 2)
 
 
-@pytest.mark.parametrize("overlaps", [True, False])
-def test_a_concurrent_failure_is_final_after_its_compensation(flow: Flow, overlaps: bool) -> None:
+def test_a_concurrent_failure_is_final_after_its_compensation(flow: Flow) -> None:
     async def parent(ctx: Context) -> None:
         undone = asyncio.Event()
-        steps = ctx.step_async("hotel", undone.wait if overlaps else int), ctx.step_async("car", flow.act, "car")
+        steps = ctx.step_async("hotel", undone.wait), ctx.step_async("car", flow.act, "car")
         try:
-            _, error = await asyncio.gather(*steps, return_exceptions=not overlaps)
+            await asyncio.gather(*steps)
         except ConnectionError:
             await ctx.step_async("undo", undone.set)
             raise
-        await ctx.step_async("undo", undone.set)
-        raise error
 
     flow.down = {"car"}
     flow.start(parent)

@@ -25,8 +25,6 @@ class Failures:
         self._is_strict = is_strict
         # The number of steps, spawns, waits and cancels that the run has begun.
         self.calls = 0
-        # `calls` at the end of the last call that was not concurrent.
-        self._serial_calls = 0
         # The ids of the errors in whose `except` or `finally` blocks the handler has begun a call.
         self._caught: set[int] = set()
         # The spawns whose failures the handler has asked for or allowed, and those that it has read or cancelled.
@@ -41,9 +39,6 @@ class Failures:
     def begin_call(self) -> None:
         self.calls += 1
         self._caught.update(id(one.error) for one in self._sources(sys.exception(), set()))
-
-    def end_serial_call(self) -> None:
-        self._serial_calls = self.calls
 
     def add_step(self, error: BaseException, name: str, *, is_concurrent: bool, is_remembered: bool) -> None:
         failure = _Failure(error, self.calls, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
@@ -91,7 +86,7 @@ class Failures:
 
     def _has_gone_past(self, failure: _Failure) -> bool:
         if failure.is_concurrent:
-            return failure.calls < self._serial_calls or id(failure.error) in self._caught
+            return id(failure.error) in self._caught
         return not failure.spawn or failure.calls < self.calls
 
     def _may_count_as_handled(self, failure: _Failure) -> bool:

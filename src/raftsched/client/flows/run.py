@@ -193,8 +193,6 @@ class Run:
         finally:
             with self.lock:
                 self._running.remove(operation)
-                if not operation.is_concurrent:
-                    self.failures.end_serial_call()
             for waiter in operation.waiters:
                 if waiter.set_running_or_notify_cancel():
                     waiter.set_result(None)
