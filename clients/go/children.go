@@ -143,7 +143,7 @@ func (c *Children[Out]) Results(ctx context.Context) iter.Seq2[Out, error] {
 		}
 		// The jobs of a large spawn are counted before they are listed.
 		if listed < c.Len() {
-			yield(none, c.unfinished(ctx))
+			yield(none, c.withoutResult(ctx))
 		}
 	}
 }
@@ -152,20 +152,21 @@ func (c *Children[Out]) result(ctx context.Context, child *pb.Child) (none Out, 
 	switch child.State {
 	case pb.JobState_JOB_STATE_SUCCEEDED:
 		return decodeStored[Out](encoded{slices.Clone(child.Result), child.Encoding}, "child job", child.JobId)
-	case pb.JobState_JOB_STATE_DEAD_LETTER, pb.JobState_JOB_STATE_CANCELLED:
+	case pb.JobState_JOB_STATE_DEAD_LETTER:
 		return none, c.parent.childFailure(c.entry.Spawn, child)
 	}
-	return none, c.unfinished(ctx)
+	return none, c.withoutResult(ctx)
 }
 
-func (c *Children[Out]) unfinished(ctx context.Context) error {
+// withoutResult returns the error at a cancelled or unfinished child.
+func (c *Children[Out]) withoutResult(ctx context.Context) error {
 	return cmp.Or(c.parent.firstFailure(ctx, c.entry.Spawn), ErrChildUnfinished)
 }
 
-// firstFailure returns the error for a spawn's first failed child, or nil if it has none. Within one page it prefers a
-// dead letter, so that later runs do not name a child which the handler has cancelled because of this error.
+// firstFailure returns the error for a spawn's first failed child, or nil if it has none. It prefers a dead letter,
+// so that later runs do not name a child which the handler has cancelled because of this error.
 func (f *flow) firstFailure(ctx context.Context, spawn uint32) error {
-	var cancelled []*pb.Child
+	var cancelled *pb.Child
 	for child, err := range f.listChildren(ctx, spawn, true) {
 		if err != nil {
 			return err
@@ -173,14 +174,12 @@ func (f *flow) firstFailure(ctx context.Context, spawn uint32) error {
 		if child.State == pb.JobState_JOB_STATE_DEAD_LETTER {
 			return f.childFailure(spawn, child)
 		}
-		if cancelled = append(cancelled, child); len(cancelled) == maxPageJobs {
-			break
-		}
+		cancelled = cmp.Or(cancelled, child)
 	}
-	if len(cancelled) == 0 {
+	if cancelled == nil {
 		return nil
 	}
-	return f.childFailure(spawn, cancelled[0])
+	return f.childFailure(spawn, cancelled)
 }
 
 func (f *flow) childFailure(spawn uint32, child *pb.Child) error {

@@ -147,6 +147,7 @@ func TestAStrictWaitNamesTheSameChildAfterACancel(t *testing.T) {
 			return err
 		}
 		equal(t, as[*ChildError](err).Child.Position, 1)
+		equal(t, as[*ChildError](firstError(ctx, children)).Child.Position, 1)
 		if err := cmp.Or(children.Cancel(ctx), f.Wait(ctx)); err != nil || runs > 0 {
 			return err
 		}

@@ -193,6 +193,23 @@ test("an ignored child and a return without any call fail a strict handler, and 
   assert.deepEqual([outcome, log.includes('without reaching the spawn "none"')], [true, true]);
 });
 
+test("every run blames the dead letter, and not the sibling that the handler has cancelled", async () => {
+  const blamed = [];
+  await runFlow(true, async (execution) => {
+    const jobs = [
+      { ...here, handler: "part", queue: "nobody" },
+      { ...here, handler: "part", payload: 0 },
+    ];
+    const parts = await execution.spawnJobs(jobs, json());
+    const blame = (error) => (error.child ? blamed.push(error.child.position) : Promise.reject(error));
+    await execution.wait({ failFast: true }).catch(blame);
+    await parts.results().next().catch(blame);
+    await parts.cancel();
+    if (blamed.length === 2) throw new RetryAfter(1);
+  });
+  assert.deepEqual(blamed, [1, 1, 1, 1]);
+});
+
 test("a failed step of Promise.all is retried, although another has begun since", async () => {
   const effects = [];
   const { outcome } = await runFlow(true, (execution) => {

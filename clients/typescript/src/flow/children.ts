@@ -57,13 +57,14 @@ export class Children<R> {
     this.#run.unhandled.onNoticed(spawn);
     let count = 0;
     for await (const child of this.#hasSucceeded ? results : list(this.#run, spawn, { withResults: true })) {
-      if ([JobState.DEAD_LETTER, JobState.CANCELLED].includes(child.state)) throw errorOf(this.#run, spawn, child);
+      if (child.state === JobState.DEAD_LETTER) throw errorOf(this.#run, spawn, child);
       if (child.state !== JobState.SUCCEEDED) break;
       yield decodeStored(`child job ${child.jobId}`, this.#decode, child.result, child.encoding);
       count++;
     }
     if (count === this.size) return;
-    for await (const child of this.failed()) throw errorOf(this.#run, spawn, child);
+    const failed = await firstFailed(this.#run, spawn);
+    if (failed) throw errorOf(this.#run, spawn, failed);
     throw new PermanentError("a child is unfinished: await wait() before reading the results");
   }
 
@@ -95,11 +96,22 @@ export class Children<R> {
 /** Returns the error of a strict wait that has found failed children in these spawns. */
 export async function failureOfWait(run: Run, spawns: number[]): Promise<ChildFailed> {
   for (const spawn of spawns) {
-    for await (const child of list(run, spawn, { failedOnly: true })) return errorOf(run, spawn, child);
+    const failed = await firstFailed(run, spawn);
+    if (failed) return errorOf(run, spawn, failed);
   }
   // Every run must take the branch of the failure, even if the child is no longer listed as failed.
   const child = create(ChildSchema, { handler: "unknown", error: "the child has been replayed since the wait" });
   return errorOf(run, spawns[0] as number, child);
+}
+
+/** Prefers a dead letter, because an earlier run may have cancelled the other children after its error. */
+async function firstFailed(run: Run, spawn: number): Promise<Child | undefined> {
+  let cancelled: Child | undefined;
+  for await (const child of list(run, spawn, { failedOnly: true })) {
+    if (child.state === JobState.DEAD_LETTER) return child;
+    cancelled ??= child;
+  }
+  return cancelled;
 }
 
 function errorOf(run: Run, spawn: number, child: Child): ChildFailed {
