@@ -8,10 +8,14 @@ Importing a test module must not start a thread or use gRPC, since neither survi
 """
 
 import atexit
+import gc
 import io
+import math
 import os
+import signal
 import sys
 import tempfile
+import time
 import traceback
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
@@ -19,6 +23,7 @@ from multiprocessing.connection import Connection, Pipe, wait
 from typing import NoReturn
 
 import pytest
+from _pytest.unraisableexception import collect_unraisable
 
 # The prefixes of the ids of tests that only compute, and have no deadlines in real time.
 CPU_BOUND = (
@@ -37,6 +42,9 @@ CPU_BOUND = (
 NICENESS = 5
 # Any other test takes about as long as this many unit tests.
 UNIT_TESTS_PER_OTHER = 30
+# A fork is killed if it is silent for this much longer than its test's time limit. pytest-timeout cannot interrupt C
+# code, and does not limit the teardown of a failed test.
+KILL_GRACE_S = 60
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -99,6 +107,15 @@ class _Fork:
     pid: int
     # The running test and the next one. pytest needs the next one to decide which fixtures to keep.
     unfinished: deque[pytest.Item] = field(default_factory=deque)
+    # The time of the last message, and the time limit of the running or last test.
+    seen_s: float = field(default_factory=time.monotonic)
+    limit_s: float = math.inf
+    has_hung: bool = False
+
+
+def _time_limit_s(item: pytest.Item) -> float:
+    marker = item.get_closest_marker("timeout")
+    return (marker.args[0] if marker else item.config.getoption("timeout")) or math.inf
 
 
 class _Parent:
@@ -121,11 +138,12 @@ class _Parent:
             for number in range(len(self._pools)):
                 self._start(number)
             while self._forks:
-                for connection in wait(self._forks):
+                for connection in wait(self._forks, timeout=1):
                     try:
                         self._serve(connection)
                     except (EOFError, ConnectionError):
                         self._reap(connection)
+                self._kill_hung()
         finally:
             for connection in self._forks:
                 connection.close()
@@ -154,6 +172,15 @@ class _Parent:
             if item := self._pools[fork.number].take(fork.number):
                 fork.unfinished.append(item)
             connection.send(self._indexes.get(item))
+        fork.seen_s = time.monotonic()
+        if fork.unfinished:
+            fork.limit_s = _time_limit_s(fork.unfinished[0])
+
+    def _kill_hung(self) -> None:
+        for fork in self._forks.values():
+            if time.monotonic() > fork.seen_s + fork.limit_s + KILL_GRACE_S:
+                fork.has_hung = True
+                os.kill(fork.pid, signal.SIGKILL)
 
     def _report(self, fork: _Fork, report: pytest.TestReport) -> None:
         self._config.hook.pytest_runtest_logreport(report=report)
@@ -166,7 +193,8 @@ class _Parent:
         fork = self._forks.pop(connection)
         connection.close()
         code = os.waitstatus_to_exitcode(os.waitpid(fork.pid, 0)[1])
-        message = f"test process {fork.number} ended with exit code {code}"
+        ending = "hung, and was killed" if fork.has_hung else f"ended with exit code {code}"
+        message = f"test process {fork.number} {ending}"
         if fork.unfinished:
             item = fork.unfinished[0]
             self._report(fork, pytest.TestReport(item.nodeid, item.location, {}, "failed", message, "teardown"))
@@ -187,6 +215,8 @@ class _Child:
         code = 1
         try:
             atexit._clear()
+            # Otherwise a process that a test has forked would keep the pipe open, and hide this fork's end.
+            os.register_at_fork(after_in_child=self._connection.close)
             self._separate_output()
             self._config.pluginmanager.register(self)
             try:
@@ -199,6 +229,9 @@ class _Child:
                 # After Ctrl-C, fixtures still have processes to stop.
                 self._session._setupstate.teardown_exact(None)
                 atexit._run_exitfuncs()
+            # As at the end of a serial run, finalizers report what the last tests have leaked.
+            gc.collect()
+            collect_unraisable(self._config)
             code = 0
         except Exception:  # noqa: BLE001  the exit code fails the run
             traceback.print_exc()

@@ -43,7 +43,7 @@ def outcome_of(directory: Path, files: dict[str, str], *options: str, **environm
     command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(directory)]
     environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **environment}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=DEADLINE_S)
-    assert (done.returncode != 0) == ("FAILED" in done.stdout), done.stdout + done.stderr
+    assert (done.returncode != 0) == bool(re.search("FAILED|! test process", done.stdout)), done.stdout + done.stderr
     return done.stdout
 
 
@@ -115,10 +115,15 @@ import os, subprocess, sys
 
 with open(__file__ + ".imports", "a") as file:
     file.write("once")
+PIPE = os.pipe()
 
-def test_dies(): os._exit(0)
+def test_dies_and_leaves_a_fork_until_the_next_test():
+    if not os.fork():
+        os.read(PIPE[0], 1)
+    os._exit(0)
 
 def test_fails(stdout_at_import=sys.stdout):
+    os.write(PIPE[1], b".")
     print("some", "output", file=stdout_at_import)
     assert [1] == [2]
 
@@ -135,6 +140,31 @@ def test_a_parallel_run_collects_once_survives_a_crash_and_reports_times(tmp_pat
     assert re.search(r"Captured stdout call -+\nsome output", output)
     assert (tmp_path / "tests/cluster/test_a.py.imports").read_text() == "once"
     assert re.search(r" 3 +\d+ +[1-9]\d*  tests/cluster\n", output), output
+
+
+HANGS_IN_TEARDOWN = """
+import pytest, signal, tests.parallel
+
+tests.parallel.KILL_GRACE_S = 0
+
+@pytest.mark.timeout(1)
+def test_hangs(request):
+    signal.alarm(0)
+    request.addfinalizer(signal.pause)
+
+def test_fails(): assert False
+"""
+
+
+def test_a_parallel_run_replaces_a_fork_that_outlasts_its_time_limit(tmp_path: Path) -> None:
+    output = outcome_of(tmp_path, {"test_a.py": HANGS_IN_TEARDOWN}, "-n1")
+    assert "test process 0 hung, and was killed" in output
+    assert re.search("FAILED .*test_fails", output)
+
+
+def test_a_leak_in_the_last_test_of_a_fork_fails_the_run(tmp_path: Path) -> None:
+    files = {"test_a.py": "import gc\ndef test_leaks(): gc.disable(); cycle = [open(__file__)]; cycle.append(cycle)"}
+    assert "test process 0 ended with exit code 1" in outcome_of(tmp_path, files, "-n1", "-Werror")
 
 
 SOAK = """
