@@ -5,6 +5,7 @@ them as unchanged, and is not pruned, so they see no reason to vote. Once those 
 rollback, the requests have their full effect again.
 """
 
+import hashlib
 import re
 from collections.abc import Callable
 from dataclasses import replace
@@ -16,7 +17,7 @@ from raftsched.api.apply.resources import Resource, plan_all
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.task_schedules import running_schedules
 from raftsched.store.jobs import task_versions
-from raftsched.v1 import apply_pb2
+from raftsched.v1 import apply_pb2, job_pb2
 
 _APPLICATIONS = re.compile(r"tasks(\..+|-leaving)?")
 
@@ -41,6 +42,23 @@ def plan_apply(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[
 
     planned = [(replace(one, planner=partial(plan_again, one.planner)), restrict(plan, ctx)) for one, plan in planned]
     return [(one, plan) for one, plan in planned if one.path or plan.writes]
+
+
+def undoes_update(plan: Plan, wanted: job_pb2.Job, ctx: PlanContext) -> bool:
+    """Whether voting workers have registered this very definition, so that the plan would undo an update by hand.
+
+    client/tasks/earlier/labels.py defines the label and its digest.
+    """
+    job = get_job(ctx.view, plan.declared.id)
+    if job is None or plan.declared.task_definition or not plan.declared.version or not plan.change.updates:
+        return False
+    voted = job_pb2.Job()
+    voted.CopyFrom(wanted)
+    voted.ClearField("namespace")
+    digest = hashlib.sha256(voted.SerializeToString(deterministic=True)).hexdigest()[:8]
+    return job.row.labels.get("raftsched.definitions", "").startswith(digest) and any(
+        not one.field.startswith(("labels.raftsched.", "application")) for one in plan.result.differences
+    )
 
 
 def _loses_pause(plan: Plan, ctx: PlanContext) -> bool:

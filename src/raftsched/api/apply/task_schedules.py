@@ -10,6 +10,7 @@ from functools import partial
 
 from raftsched.api.apply import stages
 from raftsched.api.apply.comparison import recurs
+from raftsched.api.apply.earlier_workers import undoes_update
 from raftsched.api.apply.jobs import plan_job
 from raftsched.api.apply.plans import Plan, PlanContext, within
 from raftsched.api.apply.resources import Resource, plan_prune
@@ -165,6 +166,10 @@ class _Planner:
         if not self._applies(job, ctx):
             return Plan(ctx, RESOURCE_KIND_JOB, job.namespace, job.name)
         plan, definition = plan_job(job, ctx), self._schedules[job.name].definition
+        if not self._request.is_starting and self._request.session and undoes_update(plan, job, ctx):
+            # Only the definition is recorded, because an update by hand lasts until a worker starts.
+            plan = Plan(ctx, RESOURCE_KIND_JOB, job.namespace, job.name)
+            plan.result.id = plan.declared.id
         if plan.declared.task_definition != definition and not plan.writes:
             plan.writes = True
             plan.finish(ctx)

@@ -82,7 +82,7 @@ class Fleet:
     async def run_round(self, worker: Running) -> None:
         self.core.machine.commit()
         if worker.votes:
-            await worker.registrar._voter.run_round(self.client)
+            await worker.registrar._vote(self.client)
         else:
             await worker.registrar.run_round(self.client, worker.session)
 
@@ -294,6 +294,19 @@ async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> No
     assert await fleet.stored() == {"a": 7}
     await fleet.start({"a": 1})
     assert await fleet.stored() == {"a": 1}
+
+
+@pytest.mark.parametrize("settings", [{}, {"cron": "0 3 * * *", "labels": {"a": "1", "ab": "2"}}])
+async def test_an_update_by_hand_outlasts_the_rise_of_the_level(fleet: Fleet, settings: dict[str, Any]) -> None:
+    worker = await fleet.start({"a": 1, "b": 1}, votes=True, **settings)
+    await fleet.client.update("a", priority=7)
+    worker.votes = False
+    await fleet.wait()
+    assert await fleet.stored() == {"a": 7, "b": 1}
+    assert (await fleet.client.get("b")).labels == settings.get("labels", {})
+    await fleet.start({"a": 1, "b": 1}, **settings)
+    job = await fleet.client.get("a")
+    assert (job.priority, job.labels) == (1, settings.get("labels", {}))
 
 
 async def test_a_schedule_that_has_reached_its_end_does_not_start_again(fleet: Fleet) -> None:
