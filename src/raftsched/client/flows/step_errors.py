@@ -131,7 +131,8 @@ class _Reader(Shapes):
             case ["mapping", name] if kind := loaded_class(name, Mapping):
                 return kind(self.join(*plain))
             case ["object", name] if kind := loaded_class(name):
-                vars(rebuilt := object.__new__(kind)).update({key: self.join(*part) for key, part in plain.items()})
+                rebuilt: object = object.__new__(kind)
+                vars(rebuilt).update({key: self.join(*part) for key, part in plain.items()})
                 return rebuilt
         return super().join(plain, shape)
 
