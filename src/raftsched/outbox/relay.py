@@ -13,7 +13,8 @@ another. Its error is stored, which puts it behind all other rows.
 
 Rows with the same job key must arrive in the order of their ids, or older arguments would replace newer ones. So a
 relay first sends the earlier rows of its keys, even if another relay has claimed them, and it sends no row while an
-earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job.
+earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job, and
+after the earlier signals to that job, because `wait_any` returns the one that came first.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ from raftsched.client.messages.fields import as_duration
 from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
-from raftsched.outbox.signal_rows import creates_receiver, is_signal, signal_of
+from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
 from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
 
 logger = logging.getLogger(__name__)
@@ -242,12 +243,21 @@ class Relay:
         return rows
 
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
-        """Sends the claimed jobs, and then the signals. Raises the error of an outage."""
-        rounds = [self._send_jobs([row for row in claimed if not is_signal(row)])]
-        rounds += map(self._send_signal, filter(is_signal, claimed))
+        """Sends the claimed jobs and signals in order. Raises the error of an outage."""
+        rounds: list[_Round] = []
+        for are_signals, group in itertools.groupby(claimed, is_signal):
+            rows = [*group]
+            rounds += map(self._send_signal, rows) if are_signals else [self._send_jobs(rows)]
         return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
 
     def _send_signal(self, row: Claimed) -> _Round:
+        """Sends a signal after the earlier signals to its receiver. If one of those keeps waiting, so does this one."""
+        for earlier in self._claimed_before(row.id, {row.handler}):
+            if has_same_receiver(earlier, row) and (error := self._deliver_signal(earlier).error):
+                return self._settle([row], {row: error}, {})
+        return self._deliver_signal(row)
+
+    def _deliver_signal(self, row: Claimed) -> _Round:
         try:
             signal = signal_of(row)
             earlier = () if signal.lookup.id else self._claimed_before(row.id, {row.handler})

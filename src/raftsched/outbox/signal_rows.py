@@ -75,6 +75,12 @@ def signal_of(row: Claimed) -> Signal:
         raise InvalidField("these bytes are not a signal", field="job") from None
 
 
+def has_same_receiver(row: Claimed, signal: Claimed) -> bool:
+    """Whether the row is a signal too, and names its job in the same way. Tolerates damaged rows."""
+    end = _HEAD.size + int.from_bytes(signal.job[len(_MARKER) : _HEAD.size])
+    return row.job.startswith(signal.job[:end])
+
+
 def creates_receiver(row: Claimed, signal: Signal) -> bool:
     """Whether the row has the job that the signal is for."""
     if signal.lookup.HasField("name"):

@@ -23,6 +23,11 @@ def checkout(order: int) -> None:
     payments.append((order, current_context().wait(signal="paid")))
 
 
+@app.task
+def offer() -> str:
+    return current_context().wait_any("accepted", "withdrawn")[0]
+
+
 at_once = checkout.using(sender=DirectSender())
 
 
@@ -104,6 +109,24 @@ class ThroughTheOutbox(Signals, TransactionTestCase):
         checkout.signal("order-2", "paid")
         assert self.paid() == [(1, None), (2, None)]
         assert not outbox.all_rows().exists()
+
+    def test_a_signal_does_not_overtake_a_signal_that_another_relay_has_claimed(self):
+        sent = offer.sent(offer.using(sender=DirectSender()).send().job_id)
+        with transaction.atomic():
+            sent.signal("withdrawn")
+            outbox.all_rows().update(
+                claim="other", first_claimed_ms=now_ms(), due_ms=outbox.due_at(now_ms() + 3_600_000)
+            )
+            sent.signal("accepted")
+        outbox.relay().hand_over()
+        self.cluster.run_until_idle()
+        assert sent.result() == "withdrawn"
+
+    def test_a_signal_does_not_reach_a_later_job_of_its_name(self):
+        checkout.signal("cart", "paid")
+        checkout.using(job_name="cart").send(1)
+        with self.assertLogs("raftsched", "ERROR"):
+            assert not self.paid()
 
     def test_a_signal_finds_the_job_into_which_its_send_was_merged(self):
         checkout.using(key="cart").send(1)
