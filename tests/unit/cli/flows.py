@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import ChildFailed, PermanentError, SyncClient, WaitTimeout, Worker, current_context
+from raftsched.client import ChildFailed, PermanentError, Snooze, SyncClient, WaitTimeout, Worker, current_context
 from raftsched.testing import LocalCluster
 from tests.unit.api.explain.support import checked
 from tests.unit.cli.conftest import CommandLine
@@ -50,6 +50,8 @@ def act(actions: list[str]) -> None:
                 context.step("large", lambda: "x" * 100_000)
             case ["leave"] if effects:
                 return
+            case ["snooze"]:
+                raise Snooze(3_600)
             case ["raise"]:
                 raise PermanentError("gave up")
 

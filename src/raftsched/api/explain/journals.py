@@ -3,6 +3,7 @@
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
@@ -30,6 +31,8 @@ def explain_journal(ctx: ExplainContext, record: ExecutionRecord, subject: str) 
         remedy = (
             "the handler went on without it, and keeps to that path in retries and replays; check what is left to do"
         )
+        if record.row.status == ExecutionState.SNOOZED and not record.waiting:
+            remedy += ". A snooze does not repeat that wait, so make the handler wait again, in a loop"
         found.append(make_explanation("SIGNAL_TOO_LATE", summary, remedy, command))
     return found
 

@@ -36,6 +36,12 @@ def test_a_signal_is_late_unless_a_later_wait_gets_it(cluster: LocalCluster, act
     why(reasons)
 
 
+def test_a_handler_that_snoozes_after_a_reminder_is_told_to_wait_again(cluster: LocalCluster) -> None:
+    run(cluster, "poll, step remind, snooze")
+    cli.text("job", "signal", "1", "paid")
+    assert "A snooze does not repeat that wait" in cli.text("why", "1")
+
+
 @pytest.mark.parametrize(
     ("actions", "advice", "repeated"),
     [
