@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from raftsched.store import keys, rows
-from raftsched.store.jobs import profile_rows
+from raftsched.store.jobs import key_holders, profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.queues.limit_rows import LimitRow
@@ -79,4 +79,7 @@ def _used_names(table: Table) -> set[tuple[int, int]]:
             used.update(zip(_NAME_KINDS, (namespace, queue, tenant, handler, key, settings), strict=True))
         else:
             used.update(zip(_NAME_KINDS, profile_rows.WHOLE.unpack_from(value), strict=False))
+    for key, value in table("key_holders"):
+        if key.startswith(key_holders.HANDLER):
+            used.add((keys.CONCURRENCY_KEY, key_holders.StoppingHandler.unpack(value).concurrency_key))
     return used - {(keys.CONCURRENCY_KEY, 0)}
