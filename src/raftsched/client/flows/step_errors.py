@@ -129,8 +129,9 @@ class _Reader(Shapes):
             case ["error", None]:
                 return self.error(plain)
             case ["mapping", name] if kind := loaded_class(name, Mapping):
-                return kind(self.join(*plain))
-            case ["object", name] if kind := loaded_class(name):
+                return kind(dict(self.join(*plain)))
+            # Any worker may have written the name, and other classes have finalizers that act on their attributes.
+            case ["object", name] if name.endswith("Response") and (kind := loaded_class(name)):
                 rebuilt: object = object.__new__(kind)
                 vars(rebuilt).update({key: self.join(*part) for key, part in plain.items()})
                 return rebuilt

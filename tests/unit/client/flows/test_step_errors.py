@@ -114,3 +114,13 @@ def test_an_http_error_keeps_its_response_without_credentials() -> None:
     copy = rebuilt_error(stored).response
     assert (copy.status_code, copy.headers["RETRY-AFTER"], copy.json(), copy.text) == (429, "7", [1], "[1]")
     assert b"hidden" not in stored.details
+
+
+class Cleaner:
+    path: str
+
+
+def test_a_stored_error_cannot_make_an_object_of_any_class() -> None:
+    error = ValueError()
+    error.response = Cleaner()
+    assert not hasattr(rebuilt_error(stored_error(error)), "response")
