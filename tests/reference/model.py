@@ -194,6 +194,36 @@ class Model:
             if not job.recurs and not job.executions:
                 end = "failed" if job.failed_before_cancel else "skipped"
                 self._notifications.append(Notification(job, ONCE, end, True))
+            if job.recurs:
+                self._pass_held_failures(job)
+
+    def _pass_held_failures(self, gone: Job) -> None:
+        """Gives `none_failed` downstreams the failures that a pause has kept from a job that gets no more ticks."""
+        for job in [one for one in self.downstreams(gone) if not one.is_cancelled]:
+            has_ticks = any(one.recurs and not (one.is_cancelled or one.is_exhausted) for one in job.upstreams)
+            if job.spec.rule == "NONE_FAILED":
+                ticks_ms = {key for one in (self.present() if has_ticks else [job]) for key in one.outcomes}
+                for key in sorted(ticks_ms - {ONCE, *gone.decided}):
+                    if not job.outcomes.get(key, {}).get(gone) and self._has_held_failure(gone, key):
+                        job.outcomes.setdefault(key, {})[gone], job.outcome_numbers[key, gone] = "failed", 0
+            if not (has_ticks or job.is_paused):
+                self._pass_held_failures(job)
+
+    def _has_held_failure(self, job: Job, key: int) -> bool:
+        """Like `_is_ruled_out`, but the pause may also be that of a transitive upstream."""
+        key = key if job.recurs else ONCE
+        if key in job.decided or not job.upstreams:
+            return job.decided.get(key) == "unmet"
+        counted = job.outcomes.get(ONCE, {}) | job.outcomes.get(key, {})
+        held = [
+            one
+            for one in job.upstreams
+            if not (counted.get(one) or one.is_gone)
+            and (key in one.failed_before_cancel if one.is_cancelled else self._has_held_failure(one, key))
+        ]
+        ends = ["failed" if one in held else end for one, end in zip(job.upstreams, self.ends(job, key), strict=True)]
+        has_tick = key in job.outcomes or any(one.recurs == job.recurs for one in held)
+        return has_tick and "failed" in ends and evaluate_rule(job.spec.rule, ends) == "unmet"
 
     def _is_ruled_out(self, job: Job, key: int) -> bool:
         """Whether the job's rule is unmet, or a failure would have made it so without a pause."""
@@ -485,6 +515,8 @@ class Model:
                 return
             end = "failed" if job.is_error_step else "skipped"
         key = time_ms if upstream.recurs else ONCE
+        if (key, end, number, job.spec.rule) == (ONCE, "skipped", 0, "NONE_FAILED"):
+            end = "failed" if self._has_held_failure(upstream, ONCE) else end
         is_forgotten = key != ONCE and job.has_finished_tick(key) and not self._awaits_backfill(job, key)
         if may_begin and is_forgotten and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.

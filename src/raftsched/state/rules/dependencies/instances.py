@@ -33,11 +33,11 @@ from raftsched.state.rules.dependencies.instance_rows import (
     remove_skip_record,
     save,
 )
-from raftsched.state.rules.dependencies.lasting_failures import outcome_of_cancelled
+from raftsched.state.rules.dependencies.lasting_failures import FailureSearch, outcome_of_cancelled
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
-from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
+from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Wait, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
 # The approximate cost of starting an instance, in units. Counting one outcome costs one unit.
@@ -86,6 +86,11 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
     elif work.ended == Ended.NONE:
         return 1, 0
     units = 1
+    if work.ended == Ended.SKIPPED and not (work.instance or work.execution) and _needs_held_failures(context, job):
+        search = FailureSearch(context, keys.pack_id(work.job))
+        units += search.units
+        if search.is_ruled_out(instance):
+            work = replace(work, ended=Ended.FAILED)
     if known is None and work.instance:
         place = kept_instances.begin(context, job, work.instance, work.opens_ms) if work.opens_ms else None
         if place is None:
@@ -188,11 +193,12 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     if job is None:
         return 1, 0
     wait, upstream = job.wait, keys.pack_id(work.job)
-    if upstream not in id_columns.split_ids(wait.gone):
+    if is_new := upstream not in id_columns.split_ids(wait.gone):
         wait = job.wait = replace(wait, gone=wait.gone + upstream)
         context.writer.put(context.tables.waits, downstream, wait.pack())
-    found, seen_ms = _next_times_ms(context, job, work.seen_ms)
-    units = 1 + len(found)
+    units, until_ms = _count_held_failures(context, job, work) if is_new or work.seen_ms else (0, 0)
+    found, seen_ms = _next_times_ms(context, job, work.seen_ms, until_ms or keys.MAX_MS)
+    units, seen_ms = units + 1 + len(found), seen_ms or until_ms
     for time_ms in found:
         instance = keys.pack_id(time_ms)
         counts = counts_of(context, job, instance)
@@ -211,10 +217,36 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     return units, 0
 
 
+def _needs_held_failures(context: ApplyContext, job: DependentJob) -> bool:
+    """Whether the job would start if a failure that a pause holds back counted as a skip."""
+    return job.wait.rule == Rule.NONE_FAILED and context.level >= levels.LASTING_FAILURES
+
+
+def _count_held_failures(context: ApplyContext, job: DependentJob, work: Work) -> Progress:
+    """Counts an upstream that is gone as failed for its next ticks that are ruled out; see lasting_failures.py.
+
+    This creates missing instances, because the upstream's rows may be deleted before another upstream creates them.
+    """
+    upstream = keys.pack_id(work.job)
+    if not _needs_held_failures(context, job):
+        return 0, 0
+    search = FailureSearch(context, upstream)
+    ticks_ms = search.ticks_ms(work.seen_ms, limit := max(1, INSTANCES_AT_ONCE // search.units))
+    for time_ms in ticks_ms:
+        instance = keys.pack_id(time_ms)
+        is_counted = context.writer.get(context.tables.waits, job.packed_job + instance + upstream) is not None
+        if not is_counted and search.is_ruled_out(instance):
+            opens_ms = 0 if _are_all_gone(job.wait) else search.opens_ms(instance)
+            notify(context, job.packed_job, Work(WorkKind.NOTIFY, work.job, time_ms, 0, Ended.FAILED, opens_ms))
+    return search.units * (1 + len(ticks_ms)), ticks_ms[-1] if len(ticks_ms) == limit else 0
+
+
+def _are_all_gone(wait: Wait) -> bool:
+    return wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
+
+
 def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob) -> None:
-    wait = job.wait
-    is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
-    if is_last and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
+    if _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
         if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
             context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job)))

@@ -5,6 +5,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.results import Rejected
+from raftsched.state.rules.dependencies import instances
 from raftsched.store import keys
 from tests.unit.state.support.graphs import NONE_FAILED, UPSTREAM_FAILED, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command
@@ -53,3 +54,32 @@ def test_a_job_that_a_replay_has_revived_is_skipped_by_its_cancel(node: Node) ->
     world.finish(test)
     node.do(cancel_command(build))
     assert world.fired(deploy) == 1
+
+
+@pytest.mark.parametrize("command", [command_pb2.CancelJob, command_pb2.DeleteJob])
+@pytest.mark.parametrize("paused", [[3], [2], [2, 3]])
+@pytest.mark.parametrize("fails", [[True], [False], [True, False, True, True, False]])
+def test_a_failure_that_a_pause_holds_back_survives_a_cancel(
+    node: Node, monkeypatch: pytest.MonkeyPatch, command: type, paused: list[int], fails: list[bool]
+) -> None:
+    monkeypatch.setattr(instances, "INSTANCES_AT_ONCE", 4)
+    world, every_ms = Graph(node), MINUTE_MS * (len(fails) > 1)
+    jobs = world.create([[], [], [0], [2], [1, 3]], rules={4: NONE_FAILED}, every_ms=every_ms)
+    test, _, _, package, deploy = jobs
+    node.batch(*(command_pb2.PauseJob(job=jobs[at]) for at in paused))
+    for number, fail in enumerate(fails):
+        node.advance(every_ms if number else 0)
+        world.finish(test, fail=fail)
+    node.do(command(job=package))
+    world.run_all()
+    assert world.fired(deploy) == fails.count(False)
+
+
+def test_the_failure_of_a_cancelled_paused_job_passes_the_job_behind_it(node: Node) -> None:
+    world = Graph(node)
+    test, _, build, _, deploy = world.create([[], [], [0], [2], [1, 3]], rules={4: NONE_FAILED}, every_ms=MINUTE_MS)
+    node.do(command_pb2.PauseJob(job=build))
+    world.finish(test, fail=True)
+    node.do(cancel_command(build))
+    world.run_all()
+    assert not world.fired(deploy)
