@@ -73,10 +73,6 @@ func isSettled(entry *pb.JournalEntry) bool {
 	return entry.GetOutcome() == entryDone || entry.GetOutcome() == entryResultLost || entry.GetHandled()
 }
 
-func isRequired(entry *pb.JournalEntry) bool {
-	return entry.Type != patchEntry && !entry.Concurrent && (entry.Type != stepEntry || isSettled(entry))
-}
-
 // journal compares one run with the entries of the earlier runs, by the rules J6 and J8 of docs/journal-protocol.md.
 // It has no I/O, clock or lock. A call that follows the journal takes amortized constant time.
 type journal struct {
@@ -150,10 +146,18 @@ func (j *journal) checkReturn() *mismatch {
 
 // firstMissed returns the position of the first required entry that is unreached, or else the journal's length.
 func (j *journal) firstMissed() int {
-	for j.checked < len(j.entries) && (j.reached[j.checked] || !isRequired(j.entries[j.checked])) {
+	for j.checked < len(j.entries) && (j.reached[j.checked] || !j.isRequired(j.checked)) {
 		j.checked++
 	}
 	return j.checked
+}
+
+func (j *journal) isRequired(position int) bool {
+	entry := j.entries[position]
+	// Older code must not take the old branch once a step of the new one has begun.
+	followsMissedPatch := position > 0 && j.entries[position-1].Type == patchEntry && !j.reached[position-1]
+	isOptionalStep := entry.Type == stepEntry && !isSettled(entry) && !followsMissedPatch
+	return entry.Type != patchEntry && !entry.Concurrent && !isOptionalStep
 }
 
 // missedEnd returns the position of the last entry that is no patch if the run has not got that far, or else the

@@ -134,6 +134,23 @@ async def test_only_a_steps_own_error_leads_to_its_fallback(world: World, interp
     assert (attempt.outcome, attempt.error_class) == ("SNOOZED", "raftsched.Shutdown")
 
 
+@rule("J6", "J7")
+async def test_old_code_leaves_the_failed_step_of_a_patch_to_new_code(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        flow = await world.start("strict", PATCH, new=["broken"])
+        await flow.dead_letter()
+        flow.script = [step("old")]
+        await flow.replay()
+
+        async def has_run() -> bool:
+            return (await flow.execution()).state in ("SNOOZED", "SUCCEEDED")
+
+        await eventually(has_run, "the old code has run")
+        # Code from which the patch has been removed again may continue.
+        flow.script = [step("new")]
+        assert (await flow.notes(), flow.asked) == (["new"], ["new", "new"])
+
+
 @rule("J6", "J7", "J8")
 async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, interpreter: list[str]) -> None:
     async def changed(handler: str, before: list[Action], after: list[Action]) -> Flow:

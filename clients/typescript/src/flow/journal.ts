@@ -50,7 +50,7 @@ export class Journal {
   skippedBefore(entry?: JournalEntry): JournalEntry | undefined {
     for (const end = entry?.position ?? this.#entries.length; this.#checked < end; this.#checked++) {
       const earlier = this.#entries[this.#checked] as JournalEntry;
-      if (isRequired(earlier) && !this.#reached.has(earlier.position)) return earlier;
+      if (this.#isRequired(earlier) && !this.#reached.has(earlier.position)) return earlier;
     }
     return undefined;
   }
@@ -72,15 +72,19 @@ export class Journal {
       .filter(({ type, position }) => type === Type.PATCH && !this.#reached.has(position))
       .some(({ startTime }) => startTime && nowMs - timestampMs(startTime) < RECENT_PATCH_MS);
   }
+
+  #isRequired(entry: JournalEntry): boolean {
+    const before = entry.position - 1;
+    // Older code must not take the old branch once a step of the new one has begun.
+    const followsMissedPatch = this.#entries[before]?.type === Type.PATCH && !this.#reached.has(before);
+    const isOptionalStep = entry.type === Type.STEP && !isSettled(entry) && !followsMissedPatch;
+    return entry.type !== Type.PATCH && !entry.concurrent && !isOptionalStep;
+  }
 }
 
 /** Whether the entry's outcome is final, so that it answers its call. */
 export function isSettled({ outcome, handled }: JournalEntry): boolean {
   return handled || outcome === JournalOutcome.DONE || outcome === JournalOutcome.RESULT_LOST;
-}
-
-function isRequired(entry: JournalEntry): boolean {
-  return entry.type !== Type.PATCH && !entry.concurrent && (entry.type !== Type.STEP || isSettled(entry));
 }
 
 export function identityOf({ type, name = "", repeat = 0, throughSpawn = 0, failFast, signals = [] }: Call): string {

@@ -45,10 +45,6 @@ def is_settled(entry: JournalEntry) -> bool:
     return entry.handled or entry.outcome in (child_pb2.JOURNAL_OUTCOME_DONE, child_pb2.JOURNAL_OUTCOME_RESULT_LOST)
 
 
-def _is_required(entry: JournalEntry) -> bool:
-    return entry.type != PATCH and not entry.concurrent and (entry.type != STEP or is_settled(entry))
-
-
 class Journal:
     """The entries that a run found at its start, and which of them it has reached. An entry's position is its index."""
 
@@ -60,7 +56,7 @@ class Journal:
         self._reached: set[int] = set()
         self._furthest = -1
         # The positions of the required entries, last first. Invariant: the one at the list's end is unreached.
-        self._required = [position for position, entry in enumerate(entries) if _is_required(entry)][::-1]
+        self._required = [position for position in reversed(range(len(entries))) if self._is_required(position)]
 
     def find(self, call: Identity) -> JournalEntry | None:
         position = self._positions.get(call)
@@ -70,7 +66,7 @@ class Journal:
         position = self._position(call)
         self._reached.add(position)
         self._furthest = max(self._furthest, position)
-        while self._required and self._required[-1] in self._reached:
+        while self._required and (self._required[-1] in self._reached or not self._is_required(self._required[-1])):
             self._required.pop()
 
     @property
@@ -98,6 +94,13 @@ class Journal:
         """Returns the unreached patches before this call. None stands for the handler's return."""
         before = self._entries if call is None else self._entries[: self._position(call)]
         return [entry for position, entry in enumerate(before) if entry.type == PATCH and position not in self._reached]
+
+    def _is_required(self, position: int) -> bool:
+        entry, before = self._entries[position], position - 1
+        # Older code must not take the old branch once a step of the new one has begun.
+        follows_missed_patch = position > 0 and self._entries[before].type == PATCH and before not in self._reached
+        is_optional_step = entry.type == STEP and not (is_settled(entry) or follows_missed_patch)
+        return not (entry.type == PATCH or entry.concurrent or is_optional_step)
 
     def _position(self, call: Identity) -> int:
         return self._positions.get(call, len(self._entries))
