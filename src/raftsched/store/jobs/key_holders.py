@@ -133,6 +133,9 @@ def job_ahead(reads: Reads, job: int) -> int:
 
 def _is_stopping(reads: Reads, digest: bytes, job: int) -> bool:
     """Whether a replay of the job has left a family behind whose work has yet to stop."""
-    left = [family.id for family in families.of_job(reads, job) if family.cancelled]
+    own = list(families.of_job(reads, job))
     has_handlers = any(holders_below(reads, digest + keys.pack_id(job), HANDLER))
-    return any(has_handlers or held_by(reads, family) for family in left)
+    if not own:
+        # Retention has removed the family.
+        return has_handlers
+    return any(has_handlers or held_by(reads, family.id) for family in own if family.cancelled)

@@ -106,16 +106,23 @@ def on_replayed(context: ApplyContext, job: int) -> None:
         parent = context.executions.get(keys.pack_id(family.execution))
         if parent and parent[rows.EXECUTION_STATUS] in IS_TERMINAL:
             key_holders.put(context.writer, key_holders.family_rows(family.id, root))
+    _defer_waiting_job(context, root)
+
+
+def _defer_waiting_job(context: ApplyContext, root: key_holders.Root) -> None:
     if waiting := places.waiting_job(context, key_holders.digest_of(root)):
         places.admit_one(context, waiting)
 
 
 def recheck(context: ApplyContext, family: int) -> None:
     """Frees the job key that the family holds, if its children have all ended."""
-    if key_holders.held_by(context.writer, family):
+    if root := key_holders.held_by(context.writer, family):
         spawns = families.spawns(context.writer, family)
         context.writer.written_rows += len(spawns)
-        if not any(spawn.unfinished for spawn in spawns):
+        if any(spawn.unfinished for spawn in spawns):
+            # The job may be ready, if the tree's root has ended before level 5.
+            _defer_waiting_job(context, root)
+        else:
             end_family(context, family)
 
 

@@ -168,6 +168,31 @@ def test_a_replay_waits_for_its_own_children_only_if_it_starts_afresh(node: Node
     assert bool(take(node).executions) == afresh
 
 
+def test_a_fresh_replay_waits_for_a_stopping_child_whose_family_is_removed(node: Node) -> None:
+    parent = dead_parent(node)
+    child = take(node, queue=CHILDREN)
+    node.want(Replayed, replay(parent.id, afresh=True))
+    for _ in range(3):
+        node.advance(5)
+        node.reclaim_all(age_ms=1)
+        assert not drain(node)
+    node.ack(child.token, child.executions)
+    assert drain(node) == [b"old"]
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_4])
+def test_a_tree_that_takes_its_key_after_the_upgrade_defers_a_ready_job(node: Node) -> None:
+    worker = dead_parent(node)
+    send(node, b"new")
+    worker.lease(CHILDREN)
+    worker.spawn(1)
+    node.do(command_pb2.SetLevel(level=levels.KEY_HOLDERS, release="0.5.0"))
+    node.fail(worker.token, [worker.id], permanent=True)
+    assert not drain(node)
+    worker.run_children(1)
+    assert drain(node) == [b"new"]
+
+
 def test_a_replayed_child_takes_the_key_again(node: Node) -> None:
     parent = dead_parent(node)
     parent.run_children(1, fail=True)
