@@ -24,7 +24,7 @@ VIEWS = {
     "queues": ["exports", "No worker"],
     "queues/exports": ["No worker is connected", "1 execution"],
     "queues/mail": ["Retrying", "Scheduled", "attempts failed since", "The latest mean"],
-    "workers": ["worker-1", "8 handlers"],
+    "workers": ["worker-1", "9 handlers"],
     "limits": ["1 of 1, full", "50/s"],
     "nodes": ["Leader", "Serving"],
     "changes?action=job.pause": ["weekly-digest", "Waiting for the new template"],
