@@ -4,10 +4,12 @@ import asyncio
 import itertools
 import uuid
 from collections.abc import Iterable, Sequence
+from unittest import mock
 
 import pytest
 
 from raftsched.client import Client, JobState
+from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.testing import LocalCluster
 from tests.conformance.flows.scripts import Question, drain, interpreting
 from tests.conformance.flows.trials import Trial
@@ -107,7 +109,8 @@ async def run_in_test_kit(seeds: range) -> Batch:
                 trial.has_old_code &= not trial.is_interrupted
         return await batch.answer(question)
 
-    with LocalCluster(raise_errors=False) as cluster:
+    # A result's type is found by its handler's name, and earlier tests may have defined tasks with the same names.
+    with mock.patch.dict(known_tasks, clear=True), LocalCluster(raise_errors=False) as cluster:
         async with Client() as client:
             batch = Batch(client, seeds)
             cluster.add_worker(flows.worker(batch.queue, ask))
