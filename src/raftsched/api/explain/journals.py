@@ -8,7 +8,7 @@ from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.store import keys, rows
 from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals
-from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
+from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
 from raftsched.v1.explain_pb2 import Explanation
 
 _MISMATCH_CLASS = "raftsched.JournalMismatch"
@@ -84,8 +84,7 @@ def _has_new_payload(ctx: ExplainContext, record: ExecutionRecord, journal: Stor
 
 def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:
     def handled_failures(spawn: families.Spawn) -> int:
-        identity = journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, spawn.key)
-        spawned = journals.find(ctx.view, journal.id, identity) if journal else None
+        spawned = journals.find_spawn(ctx.view, journal.id, spawn.key) if journal else None
         return spawned.handled_failures if spawned else 0
 
     family = families.of_execution(ctx.view, record.id)

@@ -20,7 +20,7 @@ from raftsched.store.cursors import ids_with_rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
 from raftsched.store.writer import Writer
-from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
+from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
 
 ENTRY, INDEX, UNHANDLED = b"e", b"i", b"u"
 # A key in `meta`, for the fields of Start.
@@ -93,6 +93,11 @@ def identity_of(entry_type: int, name: str) -> bytes:
 def find(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | None:
     value = reader.get(reader.tables.families, key_of(JOURNAL, journal) + INDEX + identity)
     return get(reader, journal, keys.unpack_small_id(value)) if value else None
+
+
+def find_spawn(reader: Reads, journal: int, key: str) -> StoredJournalEntry | None:
+    """The result is None only for a spawn from before level 5 that no run has repeated."""
+    return find(reader, journal, identity_of(JOURNAL_ENTRY_TYPE_SPAWN, key))
 
 
 def get(reader: Reads, journal: int, position: int) -> StoredJournalEntry:

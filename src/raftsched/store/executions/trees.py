@@ -12,7 +12,6 @@ from raftsched.store.executions.families import ChildRange, Family
 from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN
 
 
 def is_open(executions: ExecutionReader, family: Family) -> bool:
@@ -52,7 +51,7 @@ def journal_that_handled(reader: Reads, job: int) -> StoredJournal | None:
     if (journal := journals.of_execution(reader, families.get(reader, siblings.family).execution)) is None:
         return None
     key = families.get_spawn(reader, siblings.family, siblings.spawn).key
-    spawned = journals.find(reader, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, key))
+    spawned = journals.find_spawn(reader, journal.id, key)
     return journal if spawned and spawned.handled_showings > families.showings_before(reader, siblings, job) else None
 
 

@@ -11,7 +11,8 @@ Workers compare each run with the journal (docs/journal-protocol.md). The cluste
 Invariants:
 
 * A failure is handled before the call after it can take effect. So if a fallback may have run, the step or the child
-  that it replaces does not run again.
+  that it replaces does not run again, unless the worker reopens the failure (AmendJournal), or a user replays the
+  child of a parent that allows it (store/executions/trees.py).
 * Entries are only appended, and a DONE step never changes.
 * Applying a command twice is like applying it once, also after later commands of its run.
 * A replay takes the journal over together with the family, or else neither (replaying.py).
@@ -31,7 +32,6 @@ from raftsched.store.executions import journals
 from raftsched.store.executions.families import Spawn
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_PATCH,
-    JOURNAL_ENTRY_TYPE_SPAWN,
     JOURNAL_ENTRY_TYPE_STEP,
     JOURNAL_OUTCOME_DONE,
     JOURNAL_OUTCOME_FAILED,
@@ -112,11 +112,6 @@ def record(context: ApplyContext, execution: int, token: int, execution_row: byt
         Run(context, execution, token, execution_row).record(entry)
 
 
-def entry_of_spawn(context: ApplyContext, journal: StoredJournal, spawn: Spawn) -> StoredJournalEntry | None:
-    """The result is None only for a spawn from before level 5 that no run has repeated."""
-    return journals.find(context.writer, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_SPAWN, spawn.key))
-
-
 def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) -> None:
     """Flags as handled the failures that the run under this lease has got. Call when it goes on, or returns."""
     writer = context.writer
@@ -129,14 +124,14 @@ def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) 
         journals.replace(writer, journal.id, stored)
         for number in entry.failed_spawns:
             spawn = parents.spawn_of(context, journal.execution, number, field="spawn")
-            if spawned := entry_of_spawn(context, journal, spawn):
+            if spawned := journals.find_spawn(context.writer, journal.id, spawn.key):
                 spawned.handled_showings, spawned.handled_failures = spawn.showings, spawn.shown
                 journals.replace(writer, journal.id, spawned)
 
 
 def unhandle_spawn(context: ApplyContext, journal: StoredJournal, spawn: Spawn) -> None:
     """Makes the spawn's failures unhandled, so that the waits which have seen them are evaluated again."""
-    if (spawned := entry_of_spawn(context, journal, spawn)) is None or not spawned.waits:
+    if (spawned := journals.find_spawn(context.writer, journal.id, spawn.key)) is None or not spawned.waits:
         return
     for position in spawned.waits:
         wait = journals.get(context.writer, journal.id, position)

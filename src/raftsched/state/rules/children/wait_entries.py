@@ -7,7 +7,7 @@ from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
 from raftsched.state.rules.children import parents, waiting
-from raftsched.state.rules.children.journal import Run, entry_of_spawn, go_past_failures
+from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals
@@ -128,7 +128,7 @@ def _report_spawns(context: ApplyContext, run: Run, spawns: Sequence[Spawn], ent
     """Lists the spawns with unhandled failures in the wait's entry, and updates the spawns' own entries."""
     budget = Budget(context.writer)
     for spawn in spawns:
-        spawned = entry_of_spawn(context, run.journal, spawn)
+        spawned = journals.find_spawn(context.writer, run.journal.id, spawn.key)
         if spawn.failed > (spawned.handled_failures if spawned else 0) and not spawn.cancelled:
             entry.failed_spawns.append(spawn.number)
         if spawned is None or spawned.entry.results:
