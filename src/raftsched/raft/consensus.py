@@ -338,7 +338,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Does nothing: the state is durable without a dump file, and `Snapshots.compact_log` compacts the log."""
+        """Does nothing: the state is durable without a dump file, and log_compaction.py compacts the log."""
 
     def _forbidden(self, *_args: Any, **_kwargs: Any) -> NoReturn:
         raise ImpossibleState("this part of pysyncobj unpickles, so it is replaced and must not run")

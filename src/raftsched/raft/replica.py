@@ -25,6 +25,7 @@ from raftsched.raft.forwarding import Forwarding
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.leadership_transfer import LeadershipTransfer
 from raftsched.raft.log import RaftLog
+from raftsched.raft.log_compaction import LogCompaction
 from raftsched.raft.membership import Membership
 from raftsched.raft.membership_changes import MembershipChanges
 from raftsched.raft.ports import Background, Clock, PeerNode, PeerTransport, StateMachine
@@ -109,6 +110,7 @@ class Replica:
         self._replication = Replication(shared, self._recovery)
         self._progress = self._replication.progress
         self._snapshots = Snapshots(shared, self._replication, self._commits, self._background)
+        self._compaction = LogCompaction(shared, self._replication, self._commits, self._snapshots.sender)
         self._elections = Elections(shared, self._recovery, rng, lambda: self._snapshots.is_needed)
         self._leadership_transfer = LeadershipTransfer(shared, self._replication)
         self._changes = MembershipChanges(shared, self._replication, self._leadership_transfer)
@@ -426,7 +428,7 @@ class Replica:
         has_committed = self._replicate(now_s)
         is_idle = not (self._apply_one() and self._can_apply())
         self._commits.poll(self._clock.monotonic(), is_idle=is_idle)
-        self._snapshots.compact_log()
+        self._compaction.poll()
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
         self._transport.flush()

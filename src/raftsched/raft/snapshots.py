@@ -1,4 +1,4 @@
-"""Snapshots and log compaction.
+"""Sends and installs snapshots.
 
 `Snapshots` acts as pysyncobj's serializer, and delegates the transfers to snapshot_sender.py and snapshot_receiver.py.
 The state is a durable LMDB store, so a snapshot is made only when a follower needs one, and not for compaction.
@@ -11,7 +11,7 @@ from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.raft import wire
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import Background, PeerNode, StateMachine
-from raftsched.raft.progress import CAUGHT_UP_ENTRIES, CatchUp, Mode
+from raftsched.raft.progress import CatchUp, Mode
 from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
 from raftsched.raft.snapshot_receiver import Incoming, SnapshotReceiver
@@ -51,14 +51,11 @@ def reconcile(log: RaftLog, machine: StateMachine) -> None:
 
 
 class Snapshots:
-    """Sends and installs snapshots, and compacts the log.
+    """The snapshots of one replica.
 
     The library decides which peer needs a snapshot, and carries the chunks. No chunk is ever flagged to it as the last
     one. Otherwise the leader's library would assume that the snapshot is installed, and the follower's would ignore a
     failure to load it.
-
-    Invariant: compaction never passes `StateCommits.safe_index`, the applied index that survives any power loss. So the
-    state can always be continued from the log.
 
     `Replica` and the library call this class, only on the core thread.
     """
@@ -158,28 +155,3 @@ class Snapshots:
             self._commits.installed(index)
             logger.info("installed snapshot", extra={"index": index, "term": term, "leader": leader})
         self._reply(leader, peer_pb2.SnapshotReply(transfer=transfer, installed_index=index))
-
-    # --- both ---------------------------------------------------------------------------------------------------------
-
-    def compact_log(self) -> None:
-        """Compacts a log that exceeds its limits, but keeps the entries that a snapshot's receiver still needs."""
-        config, log = self._config, self._log
-        end = self._commits.safe_index
-        if (pinned := self.sender.pinned_index) is not None:
-            end = min(end, pinned)
-        for peer, progress in self._replication.progress.items():
-            if progress.catch_up is None:
-                continue
-            match = self._consensus.match_index[peer]
-            lag_entries = log.last_index - match
-            # Compaction waits until the follower is within CAUGHT_UP_ENTRIES. A lag within `log_keep_entries` would not
-            # be enough: the byte limit may keep far fewer entries, and the follower would need another snapshot.
-            if lag_entries > CAUGHT_UP_ENTRIES and progress.catch_up.is_converging(
-                lag_entries, self._clock.monotonic()
-            ):
-                end = min(end, match)
-            else:
-                progress.catch_up = None
-        at_most = min(end - log.base_index, config.compact_max_entries)
-        if at_most > 0 and (len(log) > config.log_keep_entries or log.size_bytes > config.log_keep_bytes):
-            log.compact_to(log.compaction_target(config.log_keep_entries, config.log_keep_bytes, at_most))
