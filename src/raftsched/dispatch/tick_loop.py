@@ -121,7 +121,7 @@ class TickLoop:
         self._in_flight: dict[int, int] = {}
         # By schedule whose last search found no tick: the time that it reached, and the monotonic time of the next
         # search.
-        self._searched: dict[int, tuple[int, float]] = {}
+        self._searched: dict[tuple[int, bytes], tuple[int, float]] = {}
         # The number of rewinds of the replicated clock, as last seen.
         self._clock_epoch = 0
         # The candidate times examined in this poll.
@@ -139,7 +139,7 @@ class TickLoop:
         # `_searched` has the schedules whose last search found no tick, each with the time of its next search. An entry
         # that is overdue by FORGET_SEARCH_AFTER_S belongs to a schedule that is no longer in use, and is dropped.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
-        self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
+        self._searched = {key: search for key, search in self._searched.items() if search[1] > stale_s}
         # The schedules in `_searched` may be skipped until their next search is due. That many more schedules are
         # fetched, so that the skipped ones cannot crowd out the others.
         for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_IN_FLIGHT + len(self._searched)):
@@ -161,13 +161,13 @@ class TickLoop:
         except InvalidField as error:
             # A schedule that was valid at its creation can be invalid here: the node that accepted it may know a time
             # zone that this node's tz database lacks.
-            self._searched[need.schedule_id] = (0, self._clock.monotonic() + SEARCH_AGAIN_S)
+            self._searched[_identity(need)] = (0, self._clock.monotonic() + SEARCH_AGAIN_S)
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 
     def _work_on(self, need: ScheduleNeed, now_ms: int) -> None:
         if need.schedule_id in self._in_flight or self._is_spent() or self._is_full():
             return
-        searched_ms, not_before_s = self._searched.get(need.schedule_id, (0, 0.0))
+        searched_ms, not_before_s = self._searched.get(_identity(need), (0, 0.0))
         if self._clock.monotonic() < not_before_s:
             return
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
@@ -187,10 +187,10 @@ class TickLoop:
         self._candidates += batch.candidates
         if not batch.ticks_ms and not batch.is_final:
             again_s = self._clock.monotonic() + SEARCH_AGAIN_S
-            self._searched[need.schedule_id] = (0 if is_outdated else batch.searched_ms, again_s)
+            self._searched[_identity(need)] = (0 if is_outdated else batch.searched_ms, again_s)
             logger.warning("found no tick for a schedule yet", extra={"schedule": need.schedule_id})
             return
-        self._searched.pop(need.schedule_id, None)
+        self._searched.pop(_identity(need), None)
         if is_outdated:
             command = command_pb2.Command(replace_ticks=_replace(need, after_ms, batch, rules))
         else:
@@ -234,9 +234,15 @@ class TickLoop:
         self._submit(command, 1 + len(batch.ticks_ms), on_result)
 
 
+def _identity(need: ScheduleNeed) -> tuple[int, bytes]:
+    """The id alone may have been that of a removed schedule."""
+    return need.schedule_id, need.schedule.SerializeToString()
+
+
 def _extend(need: ScheduleNeed, batch: TickBatch, rules: command_pb2.TickRules, jump: _Jump) -> command_pb2.ExtendTicks:
     return command_pb2.ExtendTicks(
         schedule=need.schedule_id,
+        definition=need.schedule,
         after_ms=need.last_tick_ms,
         ticks_ms=batch.ticks_ms,
         final=batch.is_final,
@@ -251,6 +257,7 @@ def _replace(
 ) -> command_pb2.ReplaceTicks:
     return command_pb2.ReplaceTicks(
         schedule=need.schedule_id,
+        definition=need.schedule,
         replaced=command_pb2.TickRules(
             time_zone_database=need.rules.time_zone_database, calendars_version=need.rules.calendars_version
         ),

@@ -93,7 +93,6 @@ SUPPRESSION = 3  # Jobs that an `apply` or a bulk action is about to end start n
 
 AUDITED_PAUSE_MIGRATION = 4  # The migration of paused workflows checks the audit trail.
 BATCHED_PRUNING = 4  # Pruning cancels the unstarted executions of all its jobs at once.
-BATCHED_SCHEDULES = 4  # A create stores its new schedules at once, and reuses unused tick tables.
 CHILDREN = 4  # Child jobs, waits and signals exist.
 CREDENTIAL_ALARMS = 4  # Unusable credentials and expiring grants raise alarms.
 DEDUP_WHILE_UNFINISHED = 4  # A dedup key can be kept for as long as its occurrence is unfinished.
@@ -127,6 +126,7 @@ LEASE_MANY = 5  # One command leases executions to many workers.
 OUTDATED_DEAD_LETTERS = 5  # A bulk replay skips a dead letter if its job key has had a newer job.
 MISSED_DEADLINES_FAIL = 5  # An error step counts an upstream's missed start deadline as a failure.
 OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
+REUSED_IDS = 5  # The ids of profiles, names and schedules wrap around, instead of running out.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.
 

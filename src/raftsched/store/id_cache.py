@@ -61,6 +61,10 @@ class IdCache:
         slots = slots[self._ids[slots] == ids]
         self._ids[slots] = slots + 1
 
+    def forget_one(self, number: int) -> None:
+        if self._ids.item(slot := number & (self.size - 1)) == number:
+            self._ids[slot] = slot + 1
+
     def resize(self, size: int) -> None:
         """Changes the number of slots. A cache that grows keeps its records, and one that shrinks is emptied.
 

@@ -228,15 +228,19 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
     assert list(replace.ticks_ms)[:2] == [12 * 3_600_000, 60 * 3_600_000]
 
 
-def test_a_schedule_that_cannot_be_evaluated_here_holds_up_no_other_and_is_tried_again() -> None:
+def test_a_schedule_that_cannot_be_evaluated_here_holds_up_no_other_and_is_tried_again(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     unknown = command_pb2.Schedule(expression="0 3 * * *", time_zone="Europe/Newtown")
     setup = Setup(Views(needs=[Need(5, unknown), Need(6)]))
     setup.loop.poll()
     assert [command.extend_ticks.schedule for command in setup.submitted.commands] == [6]
+    for pause_s, tries in ((0, 1), (SEARCH_AGAIN_S, 2)):
+        setup.clock.now_s += pause_s
+        setup.loop.poll()
+        assert caplog.text.count("cannot evaluate") == tries
+    # Another schedule that reuses the id does not inherit the pause.
     unknown.time_zone = "Europe/Berlin"
-    setup.loop.poll()
-    assert len(setup.submitted.commands) == 1
-    setup.clock.now_s += SEARCH_AGAIN_S
     setup.loop.poll()
     assert setup.submitted.commands[1].replace_ticks.schedule == 5
 

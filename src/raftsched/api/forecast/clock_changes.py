@@ -11,7 +11,7 @@ from raftsched.model.phrases import sentence
 from raftsched.model.schedule_annotations import change_words, clock_change_annotations, clock_changes
 from raftsched.model.schedule_words import cron_words
 from raftsched.model.zones import OffsetPeriod
-from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.memory.interned_ids import ID_SPACE
 from raftsched.state.rules.occurrences.calendars import calendar_finder, cron_schedule
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -30,7 +30,7 @@ def list_clock_changes(
     """
     found: dict[tuple[int, str], forecast_pb2.ClockChange] = {}
     cursor, work, following = view.cursor(view.tables.schedules), 0, None
-    for key, value in cursor.iternext() if cursor.set_range(keys.pack_small_id(min(first, MOST_INTERNED))) else ():
+    for key, value in cursor.iternext() if cursor.set_range(keys.pack_small_id(min(first, ID_SPACE - 1))) else ():
         if not limit or work >= MAX_WORK:
             following = keys.unpack_small_id(key)
             break

@@ -644,7 +644,7 @@ class Tick(_message.Message):
     def __init__(self, limit: _Optional[int] = ..., grace_ms: _Optional[int] = ...) -> None: ...
 
 class ExtendTicks(_message.Message):
-    __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms")
+    __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms", "definition")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TICKS_MS_FIELD_NUMBER: _ClassVar[int]
@@ -652,6 +652,7 @@ class ExtendTicks(_message.Message):
     RULES_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
     BEFORE_OMITTED_MS_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
     schedule: int
     after_ms: int
     ticks_ms: _containers.RepeatedScalarFieldContainer[int]
@@ -659,7 +660,8 @@ class ExtendTicks(_message.Message):
     rules: TickRules
     omitted: int
     before_omitted_ms: int
-    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ..., before_omitted_ms: _Optional[int] = ...) -> None: ...
+    definition: Schedule
+    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ..., before_omitted_ms: _Optional[int] = ..., definition: _Optional[_Union[Schedule, _Mapping]] = ...) -> None: ...
 
 class TickRules(_message.Message):
     __slots__ = ("time_zone_database", "calendars_version")
@@ -670,20 +672,22 @@ class TickRules(_message.Message):
     def __init__(self, time_zone_database: _Optional[str] = ..., calendars_version: _Optional[int] = ...) -> None: ...
 
 class ReplaceTicks(_message.Message):
-    __slots__ = ("schedule", "replaced", "after_ms", "ticks_ms", "final", "rules")
+    __slots__ = ("schedule", "replaced", "after_ms", "ticks_ms", "final", "rules", "definition")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     REPLACED_FIELD_NUMBER: _ClassVar[int]
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TICKS_MS_FIELD_NUMBER: _ClassVar[int]
     FINAL_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_FIELD_NUMBER: _ClassVar[int]
     schedule: int
     replaced: TickRules
     after_ms: int
     ticks_ms: _containers.RepeatedScalarFieldContainer[int]
     final: bool
     rules: TickRules
-    def __init__(self, schedule: _Optional[int] = ..., replaced: _Optional[_Union[TickRules, _Mapping]] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ...) -> None: ...
+    definition: Schedule
+    def __init__(self, schedule: _Optional[int] = ..., replaced: _Optional[_Union[TickRules, _Mapping]] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., definition: _Optional[_Union[Schedule, _Mapping]] = ...) -> None: ...
 
 class PutCalendar(_message.Message):
     __slots__ = ("calendar", "replaced")

@@ -14,10 +14,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.schedule_interning import tick_table
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
-from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
@@ -44,7 +44,7 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     versions of the tz database and calendars that `command.replaced` names.
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
-    schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
+    schedule = context.catalog.schedule_for(command)
     if schedule is None or schedule.every_ms or not (command.ticks_ms or command.final):
         return Done()
     if not context.ticks.rules.is_used(schedule.id):

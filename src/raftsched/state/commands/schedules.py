@@ -13,9 +13,9 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
+from raftsched.state.memory.schedule_interning import tick_table
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
-from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.occurrences import catch_up, completion, outages
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -41,7 +41,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     check_ticks([*first_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
         raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
-    schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
+    schedule = context.catalog.schedule_for(command)
     if schedule is None or schedule.every_ms or not (command.ticks_ms or command.final):
         return Done()
     if not context.ticks.rules.is_used(schedule.id):

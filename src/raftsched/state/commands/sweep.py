@@ -8,7 +8,7 @@ that it finds, and then removes the unmarked rows. Other commands run between it
 * A profile's id is copied only into tables that are scanned later, where the sweep still finds it: from jobs and
   backfills to overlap queues, and from there to executions. Replaying a dead letter copies an id in the other
   direction, and therefore marks it (`start` in overlap.py).
-* Ids are never reused, so a late command that refers to a removed schedule finds nothing.
+* A late command that refers to a removed schedule finds nothing, even if its id is reused (`Catalog.schedule_for`).
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -122,6 +122,9 @@ def _decode(level: int, data: bytes) -> Command:
         del command.check_wait.other_signals[:]
     if level < levels.JOURNALS and command.replay_dead_letters.afresh:
         command.replay_dead_letters.afresh = False
+    for ticks in (command.extend_ticks, command.replace_ticks) if level < levels.REUSED_IDS else ():
+        if ticks.HasField("definition"):
+            ticks.ClearField("definition")
     for started in command.started.blocks if level < levels.START_TIME_PER_LEASE else ():
         started.started_ms = 0
     for completed in command.ack.blocks if level < levels.RESULT_ENCODINGS else ():

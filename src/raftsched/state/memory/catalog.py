@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
+from raftsched.state.memory.interned_ids import free_ids
 from raftsched.state.memory.interning import Interner
 from raftsched.state.memory.profile_cache import ProfileCache
 from raftsched.state.memory.profiles import Profile
@@ -25,9 +26,8 @@ __all__ = ["MOST_INTERNED", "Catalog", "Profile", "Schedule", "read_namespace"]
 
 # The most schedules, names or profile ids in each cache. A cache that grows beyond this is cleared.
 CACHE_ENTRIES = 50_000
-# The most profiles, and the most schedules, that can ever be created. Their ids have four bytes and are never reused,
-# and the same goes for names. A new profile or a new limit adds at most one name of each kind. The bound is lower than
-# 2 ** 32 to leave ids for the names in limits, and for the command that crosses it.
+# The most profiles, names or schedules that can be stored at once; below level 5, that can ever be created. The bound
+# is lower than 2 ** 32 to leave ids for the names in limits, and for the command that crosses it.
 MOST_INTERNED = (1 << 32) - (1 << 24)
 
 
@@ -62,7 +62,7 @@ class Catalog(ProfileCache):
 
     Invariants:
 
-    * An id is never reused, and an interned profile or name never changes, so a cached value is never stale.
+    * An interned profile or name never changes. Its id may be reused, so removing it also drops it from every cache.
     * While a sweep is in progress, every id that interning returns is marked, so the sweep keeps it.
     """
 
@@ -122,6 +122,11 @@ class Catalog(ProfileCache):
             schedule = self._schedules[key] = Schedule(keys.unpack_small_id(key), value[rows.SCHEDULE.size :])
         return schedule
 
+    def schedule_for(self, ticks: command_pb2.ExtendTicks | command_pb2.ReplaceTicks) -> Schedule | None:
+        """Returns the schedule for which these ticks were computed, or None if it has been removed since."""
+        found = self.find_schedule(keys.pack_small_id(ticks.schedule))
+        return None if found and ticks.HasField("definition") and ticks.definition != found.message else found
+
     def queue_name(self, queue: int) -> str:
         name = self._queue_names.get(queue)
         if name is None:
@@ -163,9 +168,15 @@ class Catalog(ProfileCache):
 
     def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
         """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""
+        entries, tables = self._writer.entries, self._tables
+        if level_of(self._writer) >= levels.REUSED_IDS:
+            # Each name has two rows.
+            counts = max(entries(tables.profiles), entries(tables.interned) // 2), entries(tables.schedules)
+        else:
+            counts = self._state.profiles, self._state.schedules
         for is_known, field, given, count in (
-            (self._interner.has_profile, "profiles", profiles, self._state.profiles),
-            (self._has_schedule, "schedules", schedules, self._state.schedules),
+            (self._interner.has_profile, "profiles", profiles, counts[0]),
+            (self._has_schedule, "schedules", schedules, counts[1]),
         ):
             if count < MOST_INTERNED:
                 continue
@@ -221,9 +232,7 @@ class Catalog(ProfileCache):
         if known is not None:
             self.marks.keep(sweep_rows.SCHEDULE, [keys.unpack_small_id(known)])
             return self.schedule(known), False
-        self._state.schedules += 1
-        self.marks.keep(sweep_rows.SCHEDULE, [self._state.schedules])
-        key = keys.pack_small_id(self._state.schedules)
+        key = keys.pack_small_id(*self._new_schedule_ids(1))
         self._writer.put(self._tables.schedule_ids, content, key)
         self._writer.put(self._tables.schedules, key, rows.SCHEDULE.pack(0) + serialized)
         return self.schedule(key), True
@@ -233,13 +242,17 @@ class Catalog(ProfileCache):
         writer, contents = self._writer, {keys.content(serialized): serialized for serialized in users}
         for content, _ in writer.get_many(self._tables.schedule_ids, contents):
             del contents[content]
-        numbers = range(self._state.schedules + 1, self._state.schedules + 1 + len(contents))
-        self._state.schedules += len(contents)
-        self.marks.keep(sweep_rows.SCHEDULE, numbers)
+        numbers = self._new_schedule_ids(len(contents)) if contents else ()
         new, schedule_keys = contents.values(), [*map(keys.pack_small_id, numbers)]
         writer.put_each(self._tables.schedule_ids, [*contents], schedule_keys)
         writer.put_each(self._tables.schedules, schedule_keys, [rows.SCHEDULE.pack(users[one]) + one for one in new])
         return dict(zip(new, map(Schedule, numbers, new), strict=True))
+
+    def _new_schedule_ids(self, count: int) -> Sequence[int]:
+        numbers = free_ids(self._writer.cursor(self._tables.schedules), self._state.schedules, count)
+        self._state.schedules = numbers[-1]
+        self.marks.keep(sweep_rows.SCHEDULE, numbers)
+        return numbers
 
     def is_shared(self, queue: int) -> bool:
         """Whether a queue may have had jobs of more than one lane.
@@ -299,3 +312,7 @@ class Catalog(ProfileCache):
             self._sole_lanes.pop(number, None)
         elif kind == keys.HANDLER:
             self._handler_names.pop(number, None)
+        elif kind == keys.TENANT:
+            self._tenant_names.pop(number, None)
+        elif kind == keys.SETTINGS:
+            self._settings_numbers.pop(number, None)

@@ -1,11 +1,12 @@
 """Gives ids to new names, settings and profiles, and writes their rows."""
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import compress, filterfalse
 from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.memory.interned_ids import free_ids
 from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.store import keys
 from raftsched.store.jobs import profile_rows
@@ -49,7 +50,7 @@ class Interner:
         if known is not None:
             number = keys.unpack_small_id(known)
         else:
-            number = self._new_ids(kind, 1).start
+            (number,) = self._new_ids(kind, 1)
             self._writer.put(self._tables.interned, key, keys.pack_small_id(number))
             self._writer.put(self._tables.interned, keys.interned_text(kind, number), text.encode())
         self._marks.keep(kind, (number,))
@@ -61,8 +62,7 @@ class Interner:
 
     def profiles(self, distinct: Sequence[bytes]) -> list[int]:
         """Returns the ids of valid serialized profiles, and interns those that are new."""
-        first = self._writer.cursor(self._tables.profiles)
-        if not first.first() or profile_rows.is_narrow(first.value()):
+        if not self._may_have_whole_rows():
             numbers = self._narrow_profiles(distinct)
         else:
             # A profile from an earlier level keeps its id, so that a job's unchanged settings still compare equal.
@@ -73,20 +73,29 @@ class Interner:
         self._marks.keep_profiles(numbers)
         return numbers
 
+    def _may_have_whole_rows(self) -> bool:
+        """Whole rows are the oldest, so they come first until the ids wrap around."""
+        first = self._writer.cursor(self._tables.profiles)
+        if first.first() and not profile_rows.is_narrow(first.value()):
+            return True
+        return self._writer.get(self._tables.meta, meta_keys.META_WHOLE_PROFILES) is not None
+
     def _narrow_profiles(self, serialized: Sequence[bytes]) -> list[int]:
         wanted = self._narrow_rows(serialized, self._intern_all)
         known = dict(self._writer.get_many(self._tables.profile_ids, wanted))
         if new := [*filterfalse(known.__contains__, dict.fromkeys(wanted))]:
-            numbers = range(self._state.profiles + 1, self._state.profiles + 1 + len(new))
-            self._state.profiles += len(new)
+            numbers = free_ids(self._writer.cursor(self._tables.profiles), self._state.profiles, len(new))
+            if min(numbers) <= self._state.profiles and self._may_have_whole_rows():
+                self._writer.put(self._tables.meta, meta_keys.META_WHOLE_PROFILES, b"")
+            self._state.profiles = numbers[-1]
             profile_keys = [*map(keys.pack_small_id, numbers)]
-            self._writer.put_many(self._tables.profiles, profile_keys, new, append=True)
+            self._writer.put_many(self._tables.profiles, profile_keys, new)
             self._writer.put_many(self._tables.profile_ids, new, profile_keys)
             known.update(zip(new, profile_keys, strict=True))
             self._announce(numbers, new)
         return [*map(int.from_bytes, map(known.__getitem__, wanted))]
 
-    def _announce(self, numbers: range, new_rows: Sequence[bytes]) -> None:
+    def _announce(self, numbers: Sequence[int], new_rows: Sequence[bytes]) -> None:
         by_settings: dict[int, list[int]] = {}
         for number, (_, _, settings) in zip(numbers, map(profile_rows.NARROW.unpack, new_rows), strict=True):
             by_settings.setdefault(settings, []).append(number)
@@ -128,16 +137,17 @@ class Interner:
         self._marks.keep(kind, numbers.values())
         return [*map(numbers.__getitem__, values)]
 
-    def _new_ids(self, kind: int, count: int) -> range:
+    def _new_ids(self, kind: int, count: int) -> Sequence[int]:
         """Takes the next ids of a kind of name. Ids start at 1."""
+        cursor, key_of = self._writer.cursor(self._tables.interned), partial(keys.interned_text, kind)
         if counter := _COUNTERS.get(kind):
-            last = getattr(self._state, counter)
-            setattr(self._state, counter, last + count)
+            numbers = free_ids(cursor, getattr(self._state, counter), count, key_of)
+            setattr(self._state, counter, numbers[-1])
         else:
             key = meta_keys.meta_interned(kind)
-            last = int.from_bytes(self._writer.get(self._tables.meta, key) or b"")
-            self._writer.put(self._tables.meta, key, keys.pack_small_id(last + count))
-        return range(last + 1, last + 1 + count)
+            numbers = free_ids(cursor, int.from_bytes(self._writer.get(self._tables.meta, key) or b""), count, key_of)
+            self._writer.put(self._tables.meta, key, keys.pack_small_id(numbers[-1]))
+        return numbers
 
 
 @lru_cache(maxsize=2_048)

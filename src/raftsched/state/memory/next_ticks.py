@@ -17,7 +17,7 @@ _CACHED_AT_ONCE = 1_024
 
 
 class NextTicks:
-    """Caches the interval of each schedule by id. Ids are never reused and intervals never change, so none is stale."""
+    """Caches the interval of each schedule by id. An interval never changes, but a removed schedule's id is reused."""
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
@@ -30,6 +30,10 @@ class NextTicks:
         self._new[schedule.id] = _interval(schedule)
         if len(self._new) >= _CACHED_AT_ONCE:
             self.update_cache()
+
+    def forget(self, schedule: int) -> None:
+        self.update_cache()
+        self._cache.forget_one(schedule)
 
     def update_cache(self) -> None:
         """Fits the cache to the number of schedules, and adds the remembered ones."""

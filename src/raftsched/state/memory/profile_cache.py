@@ -1,7 +1,6 @@
 """Reads profiles for commands, and caches them: as columns for batches, and as objects for single jobs."""
 
 import struct
-from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 from itertools import filterfalse
@@ -35,7 +34,7 @@ class ProfileCache:
 
     Invariants:
 
-    * An id is never reused, and an interned row never changes, so a cached value is never stale.
+    * An interned row never changes, and leaves the caches when it is removed, so a cached value is never stale.
     * `_columns` and `_settings_numbers` hold numbers of `_settings`, so they are cleared with it. That happens
       only between commands, and in Sweep.
     """
@@ -71,6 +70,10 @@ class ProfileCache:
     def _forget_removed(self, profile_id: int) -> None:
         """Forgets a removed profile, and clears the columns once most of what they hold has been removed."""
         self._profiles.pop(profile_id, None)
+        self._columns.forget_one(profile_id)
+        self._latest, self._latest_columns = ({}, {}), None
+        # This is the cache of `get_profile`, for queries in the write transaction.
+        self._writer.shared.pop(command_pb2.Profile, None)
         cached = max(
             len(self._settings.decoded),
             len(self._settings_numbers),
@@ -126,20 +129,18 @@ class ProfileCache:
 
     def _read_columns(self, profile_ids: Ints) -> Records:
         found = self._writer.get_all(self._tables.profiles, profile_ids.astype(_STORED_ID).view("V4").tolist())
-        # Levels 1 to 3 wrote *whole* rows, with a copy of the settings, and level 4 writes *narrow* rows of three ids.
-        # `profile_ids` ascend, so all whole rows come first.
-        whole = bisect_left(found, True, key=profile_rows.is_narrow)
-        records = np.frombuffer(b"".join(found[whole:]), _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
+        if len(joined := b"".join(found)) > profile_rows.NARROW.size * len(found):
+            # Some are *whole* rows of levels 1 to 3, which have a copy of the settings instead of their id.
+            stored = (profile_rows.resolve(self._writer, row) for row in found)
+            fields = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
+            return np.array(fields, PROFILE_COLUMNS)
+        records = np.frombuffer(joined, _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
         settings_ids = records["settings"].tolist()
         for number in set(settings_ids).difference(self._settings_numbers):
             settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, number)
             self._settings_numbers[number] = self._settings.number(settings_row)
         records["settings"] = np.fromiter(map(self._settings_numbers.__getitem__, settings_ids), np.uint32)
-        if not whole:
-            return records
-        stored = (profile_rows.resolve(self._writer, row) for row in found[:whole])
-        older = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
-        return np.concatenate((np.array(older, PROFILE_COLUMNS), records))
+        return records
 
     def worker_settings(self, profile_ids: Ints) -> tuple[list[bytes], list[str]]:
         """Returns each profile's settings for workers, as a serialized JobKind without a tenant, and its tenant."""

@@ -313,7 +313,7 @@ class TickTables:
             ):
                 self._writer.delete(self._tables.meta, key_of(schedule))
             self._need_ms.pop(schedule, None)
-            self.next_ticks.update_cache()
+            self.next_ticks.forget(schedule)
         return len(old)
 
     def last(self, schedule: int) -> int:

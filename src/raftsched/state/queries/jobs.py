@@ -158,7 +158,7 @@ def derived_state(view: View, job_row: bytes, last_row: bytes | None = None) -> 
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
-    # A profile never changes, and its id is never reused.
+    # A profile never changes. The catalog clears this cache when it removes one.
     cached: dict[bytes, command_pb2.Profile] = view.shared.setdefault(command_pb2.Profile, {})
     if (found := cached.get(profile)) is None:
         if len(cached) >= _CACHED_PROFILES:

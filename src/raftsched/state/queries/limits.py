@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.memory.interned_ids import ID_SPACE
 from raftsched.state.queries.pages import Page
 from raftsched.state.scheduler.limits import DEFAULT_KEY, slot_of_row
 from raftsched.store import keys
@@ -80,7 +80,7 @@ def list_limits(
 
 def limit_name(view: View, scope: int, number: int) -> str | None:
     """Returns the name with this interned id in a scope; None if there is none."""
-    if scope not in _KINDS or number > MOST_INTERNED:
+    if scope not in _KINDS or number >= ID_SPACE:
         return None
     name = view.get(view.tables.interned, keys.interned_text(_KINDS[scope], number))
     return name.decode() if name is not None else None

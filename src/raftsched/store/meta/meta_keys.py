@@ -87,6 +87,8 @@ META_SESSION_NAMESPACE = b"session_namespace"
 # restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that
 # namespaces shared, and then empty.
 META_LANES_BY_NAMESPACE = b"lanes_by_namespace"
+# An empty row. The ids of profiles have wrapped around while profiles from before level 4 existed.
+META_WHOLE_PROFILES = b"whole_profiles"
 MOVING = b"\x01"
 
 

@@ -1,13 +1,25 @@
-"""Interned rows have 4-byte ids. When these run out, new rows are rejected and everything else keeps working."""
+"""Interned rows have 4-byte ids. These wrap around, except below level 5, which refuses new rows instead."""
+
+import random
+from pathlib import Path
+
+import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
+from raftsched.state.memory import interned_ids
 from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.queries.jobs import get_job
+from raftsched.store import keys
 from tests.unit.state.support.backfills import create as backfill_command
 from tests.unit.state.support.backfills import earlier
 from tests.unit.state.support.machines import Node, create_command, minutely
 
+at_level_4 = pytest.mark.parametrize("node_level", [levels.LEVEL_4])
 
+
+@at_level_4
 def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
     """An unhandled overflow would permanently stop all nodes at the same entry.
 
@@ -23,6 +35,7 @@ def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: 
     node.check()
 
 
+@at_level_4
 def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
     node.create(ticks_ms=minutely(3))
     node.machine.counters.schedules = MOST_INTERNED
@@ -33,8 +46,97 @@ def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(node:
     node.check()
 
 
+@at_level_4
 def test_a_backfill_that_needs_a_new_profile_is_refused_when_ids_run_out(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(3))
     node.machine.counters.profiles = MOST_INTERNED
     node.refused(InvalidField, backfill_command(node, job, earlier(3), priority=7))
     node.do(backfill_command(node, job, earlier(3)))
+
+
+def delete_and_sweep(node: Node, jobs: list[int]) -> None:
+    for job in jobs:
+        node.do(command_pb2.DeleteJob(job=job))
+    node.tick()
+    while node.machine.sweep_is_due():
+        node.do(command_pb2.Sweep(limit=10_000))
+
+
+def test_ids_wrap_around_and_pass_a_long_run_of_used_ones(node: Node) -> None:
+    for number in range(40):
+        node.create(tenant=f"old-{number}")
+    counters = node.machine.counters
+    counters.profiles = counters.tenants = counters.schedules = (1 << 32) - 3
+    for number in range(4):
+        node.create(tenant=f"new-{number}", every_ms=60_000 + number)
+    node.fire()
+    assert len(node.lease(node.open_session()).executions) == len(node.table("profiles")) == 44
+    assert (counters.schedules, counters.profiles >> 20) == (3, 1)
+    node.check()
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
+def test_a_profile_of_level_3_is_found_behind_a_reused_id(node: Node) -> None:
+    removed = node.create(tenant="removed")
+    node.create(tenant="kept")
+    node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+    node.do(command_pb2.SetLevel(level=levels.LEVEL_5))
+    delete_and_sweep(node, removed)
+    node.machine.counters.profiles = (1 << 32) - 2
+    node.create(tenant="new")
+    node.create(tenant="kept")
+    node.machine.commit()
+    node.reopen()
+    node.fire()
+    assert [keys.unpack_small_id(key) for key, _ in node.table("profiles")] == [1, 2]
+    assert len(node.lease(node.open_session()).executions) == 3
+
+
+def test_late_ticks_do_not_reach_the_next_schedule_with_their_id(node: Node) -> None:
+    *stored_ms, next_ms = minutely(4)
+    jobs = node.create(ticks_ms=stored_ms)
+    late = command_pb2.ExtendTicks(schedule=1, after_ms=stored_ms[-1], ticks_ms=[next_ms])
+    late.definition.CopyFrom(node.machine.catalog.schedule(keys.pack_small_id(1)).message)
+    delete_and_sweep(node, jobs)
+    node.machine.counters.schedules = (1 << 32) - 2
+    node.create(ticks_ms=stored_ms, expression="0 * * * *")
+    node.do(late)
+    assert len(node.table("ticks")) == 3
+    late.definition.expression = "0 * * * *"
+    node.do(late)
+    assert len(node.table("ticks")) == 4
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
+def test_no_cache_keeps_the_old_meaning_of_a_reused_id(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    """A replica that restarts after each entry has no caches, and must grant the same leases."""
+    monkeypatch.setattr(interned_ids, "ID_SPACE", 16)
+    rng, jobs, leases = random.Random(seed), {}, []
+    for number in range(50):
+        names = {name: f"{name}-{rng.choice((0, number, number))}" for name in ("queue", "tenant", "handler")}
+        names |= {"namespace": f"n{number}", "concurrency_key": f"k{number}"}
+        (job,) = node.create(**names, concurrency_limit=1, every_ms=1_000 + number, priority=rng.randrange(3))
+        jobs[job] = names
+        node.advance(1_100)
+        node.fire()
+        queue = rng.choice([*jobs.values()])["queue"]
+        leases.append(leased := node.lease(session := node.open_session(queue), 5, queue))
+        node.ack(leased.token, leased.executions)
+        node.do(command_pb2.CloseSession(session=session))
+        for job, expected in jobs.items():
+            profile = get_job(node.machine.view(), job).profile
+            assert {name: getattr(profile, name) for name in expected} == expected
+        if len(jobs) > 11:
+            delete_and_sweep(node, gone := rng.sample([*jobs], 2))
+            jobs = {job: names for job, names in jobs.items() if job not in gone}
+    node.check()
+    replica, results = Node(tmp_path / "replica"), []
+    for entry in node.entries[len(replica.entries) :]:
+        results += [result for _, result in replica.apply(entry).results]
+        replica.machine.commit()
+        replica.reopen()
+    replica.machine.close()
+    assert replica.machine.digest == node.machine.digest
+    assert [one for one in results if isinstance(one, type(leased))] == leases
