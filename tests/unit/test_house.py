@@ -222,11 +222,6 @@ def test_the_hot_path_has_only_the_known_checks_of_the_level() -> None:
         "api/jobs/creator.py": {"JOB_KEYS"},
         "dispatch/worker_stream.py": {"SESSION_RESTRICTION"},
         "node/core.py": {"RELAYED_CANCELS"},
-        # Many commands of all levels share these rules, in which earlier levels merely leave something out.
-        "state/rules/creation/new_jobs.py": {"BATCHED_SCHEDULES"},
-        "state/rules/expiry.py": {"EXPIRY_INDEX"},
-        "state/rules/occurrences/skipped.py": {"SKIPS_REACH_DOWNSTREAMS"},
-        "state/rules/retention/removal.py": {"STEP_SUCCESSORS"},
     }
 
 

@@ -19,7 +19,6 @@ from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.job_metrics import JobMetrics
@@ -70,6 +69,8 @@ class ApplyContext:
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         # The interned names, schedules and profiles. A profile is a set of job settings that is stored only once.
         self.catalog = Catalog(self.writer, self.state)
+        # The precomputed ticks of each cron schedule.
+        self.ticks = TickTables(self.writer, self.catalog)
         self._use_level(level_of(self.writer))
         # This starts a hash with the level's function.
         self.writer.take_digest()
@@ -85,9 +86,6 @@ class ApplyContext:
         self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
         for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
             self.ready_for(suspicion).restore(records, blocks)
-        # The precomputed ticks of each cron schedule.
-        self.ticks = TickTables(self.writer, self.catalog)
-        self.graph = DependencyQueue(self.writer)
         self.alerts = AlertIndex(self.writer)
         self.access = AccessState.load(self.writer)
         self.refusals = Refusals(self.writer)
@@ -128,7 +126,7 @@ class ApplyContext:
     def raise_level_to(self, level: int) -> None:
         """Switches to a new cluster level, which selects behaviour and stored formats.
 
-        This replaces `due`, `executions`, `feed`, `job_writer` and `names`, so no other object may cache them.
+        This replaces the fields that `_use_level` sets, so no other object may cache them.
         """
         # The old `executions` may have buffered changes to the execution index. If those were written later, they
         # would overwrite what the new `executions` has changed in the meantime.
@@ -147,6 +145,10 @@ class ApplyContext:
         self.names = chosen.names(self.writer)
         self.executions: Executions = chosen.executions(self.writer, self.feed)
         self.job_writer = chosen.job_writer
+        self.schedules = chosen.schedules(self.catalog, self.ticks)
+        self.expiry = chosen.expiry(self.writer)
+        self.graph = chosen.graph(self.writer)
+        self.may_forward_outcomes = chosen.may_forward_outcomes
         # An entry that raises the level is still hashed with the old function.
         self.writer.new_hash = chosen.new_hash
 

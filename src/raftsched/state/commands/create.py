@@ -9,6 +9,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands.job_keys import end_jobs, write_sends
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.schedule_interning import InternedSchedule
 from raftsched.state.memory.ticks import SHORTEST_LOOKBACK
 from raftsched.state.results import Done, JobsCreated, KeyConflict
 from raftsched.state.rules.creation.checks import (
@@ -19,7 +20,6 @@ from raftsched.state.rules.creation.checks import (
 )
 from raftsched.state.rules.creation.columns import JobColumns, columns, packed_columns
 from raftsched.state.rules.creation.new_jobs import (
-    InternedSchedule,
     intern_profiles,
     intern_schedules,
     write_jobs,

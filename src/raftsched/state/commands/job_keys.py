@@ -9,10 +9,11 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.schedule_interning import InternedSchedule
 from raftsched.state.results import JobsCancelled, JobsCreated
 from raftsched.state.rules.children.cancelling import cancel_family
 from raftsched.state.rules.creation.columns import JobColumns
-from raftsched.state.rules.creation.new_jobs import InternedSchedule, intern_profiles, write_jobs
+from raftsched.state.rules.creation.new_jobs import intern_profiles, write_jobs
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_waiting, revoke_all
 from raftsched.state.rules.firing import fire_singly

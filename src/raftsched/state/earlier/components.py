@@ -9,18 +9,22 @@ import xxhash
 from raftsched.model import levels
 from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
 from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
-from raftsched.state.earlier.interning import WholeProfileInterner
+from raftsched.state.earlier.interning import ScheduleInternerOfLevel3, WholeProfileInterner
 from raftsched.state.earlier.names import NameWriterOfLevel1
+from raftsched.state.earlier.omissions import DependencyQueueOfLevel2, NoExpiryIndex, has_name
+from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.interning import Interner
+from raftsched.state.memory.schedule_interning import ScheduleInterner
 from raftsched.store.due.writing import DueIndex
 from raftsched.store.earlier import whole_jobs
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.executions.writing import Executions
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.names import NameWriter
+from raftsched.store.records.expiry_writer import ExpiryWriter
 from raftsched.store.writer import Hash, Writer
 
 
@@ -34,15 +38,28 @@ class Components(NamedTuple):
     due: type[DueIndex] = DueIndex
     job_writer: job_table.JobWriter = job_table
     new_hash: Callable[[], Hash] = xxhash.xxh3_128
+    schedules: type[ScheduleInterner] = ScheduleInterner
+    expiry: type[ExpiryWriter] = ExpiryWriter
+    graph: type[DependencyQueue] = DependencyQueue
+    may_forward_outcomes: Callable[[bytes], bool] = retirement_flags.may_forward_outcomes
 
 
 _OF_LEVEL_3 = Components(
-    ExecutionsOfLevel3, FeedOfLevel3, NameWriter, WholeProfileInterner, DueIndexOfLevel3, whole_jobs, hashlib.sha256
+    executions=ExecutionsOfLevel3,
+    feed=FeedOfLevel3,
+    interner=WholeProfileInterner,
+    due=DueIndexOfLevel3,
+    job_writer=whole_jobs,
+    new_hash=hashlib.sha256,
+    schedules=ScheduleInternerOfLevel3,
+    expiry=NoExpiryIndex,
+    may_forward_outcomes=has_name,
 )
+_OF_LEVEL_2 = _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2, graph=DependencyQueueOfLevel2)
 _OF_LEVEL = {
     levels.LEVEL_3: _OF_LEVEL_3,
-    levels.LEVEL_2: _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2),
-    levels.LEVEL_1: _OF_LEVEL_3._replace(executions=ExecutionsOfLevel1, feed=FeedOfLevel1, names=NameWriterOfLevel1),
+    levels.LEVEL_2: _OF_LEVEL_2,
+    levels.LEVEL_1: _OF_LEVEL_2._replace(executions=ExecutionsOfLevel1, feed=FeedOfLevel1, names=NameWriterOfLevel1),
 }
 
 

@@ -1,15 +1,18 @@
-"""Interns profiles at levels 1 to 3, where each has a whole copy of its settings."""
+"""Interns profiles and schedules at levels 1 to 3."""
 
 from collections.abc import Callable, Sequence
 from functools import cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.memory.interning import Interner
+from raftsched.state.memory.schedule_interning import InternedSchedule, ScheduleInterner
 from raftsched.store import keys
 from raftsched.store.jobs import profile_rows
 
 
 class WholeProfileInterner(Interner):
+    """Gives each profile a whole copy of its settings."""
+
     def profiles(self, distinct: Sequence[bytes]) -> list[int]:
         contents = [*map(keys.content, distinct)]
         found = self._writer.get_each(self._tables.profile_ids, contents)
@@ -38,3 +41,13 @@ class WholeProfileInterner(Interner):
         self._writer.put(self._tables.profiles, key, profile_rows.WHOLE.pack(*names) + serialized)
         self._listener.note_lanes(queue, [self._state.profiles])
         return key
+
+
+class ScheduleInternerOfLevel3(ScheduleInterner):
+    """Stores new schedules one by one, and replaces every unused tick table."""
+
+    def _add_new(self, *_: object) -> dict[int, InternedSchedule]:
+        return {}
+
+    def _reuse(self, *_: object) -> bool:
+        return False

@@ -11,5 +11,5 @@ thread. The views for leasing are in `state/scheduler/`.
 * Alert rules and open alerts: `alerts`. Grants and the access mode, which `api/access/` reads: `access`.
 
 `job_metrics` is the exception: it has the statistics of one node, which no decision reads.
-`ended_executions` and `job_history` hold no state; they are helpers that several rules share.
+`ended_executions`, `job_history` and `schedule_interning` hold no state; they are helpers that several rules share.
 """

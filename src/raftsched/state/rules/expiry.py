@@ -1,4 +1,4 @@
-"""Writes the expiry index, through which retention finds what it can remove without searching. From level 4 on.
+"""Writes the expiry index, through which retention finds what it can remove without searching.
 
 The index (store/records/expiry_rows.py) has two kinds of rows:
 
@@ -18,7 +18,6 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -28,21 +27,9 @@ from raftsched.store.jobs import job_heads, job_table
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing, waiters_of
 
-# A check's row lists its subjects as 64-bit numbers, `Check.width` for each. A new row has at most this many numbers.
-# That is a multiple of every width, so no subject is split, and it keeps the row within half an LMDB page.
-_MOST_NUMBERS = 240
-
 
 def add_check(context: ApplyContext, timing: Timing, time_ms: int, kind: Check, numbers: Sequence[int]) -> None:
-    if context.level < levels.EXPIRY_INDEX:
-        return
-    writer, table, size = context.writer, context.tables.expiry, kind.width * keys.ID_BYTES
-    for start in range(0, len(numbers), _MOST_NUMBERS):
-        key = CHECK_KEY.pack(timing, time_ms, kind, numbers[start])
-        value = id_columns.pack_ids(numbers[start : start + _MOST_NUMBERS])
-        if (stored := writer.get(table, key)) is not None:
-            value = b"".join(dict.fromkeys(id_columns.split(stored + value, size)))
-        writer.put(table, key, value)
+    context.expiry.add_check(timing, time_ms, kind, numbers)
 
 
 def check_now(context: ApplyContext, kind: Check, numbers: Sequence[int]) -> None:
@@ -108,8 +95,6 @@ def on_run_ended(context: ApplyContext, job: int, scheduled_for_ms: int) -> None
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Wakes the waiters, and adds checks for the executions whose retention is not just the default age."""
-    if context.level < levels.EXPIRY_INDEX:
-        return
     batch, columns, jobs = ended.batch, ended.columns, ended.batch["job"]
     if _has_rows(context, bytes((Awaited.RUN,))) and (awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist())):
         for job, scheduled_for_ms in zip(jobs.tolist(), batch["scheduled_for_ms"].tolist(), strict=True):
@@ -134,10 +119,8 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 
 def on_retention_changed(context: ApplyContext, packed_job: bytes, job_row: bytes, *, of_age: bool) -> None:
     """Adds an immediate check of the job. If the retention age has changed (`of_age`), also of its executions."""
-    if context.level < levels.EXPIRY_INDEX:
-        return
     job = keys.unpack_id(packed_job)
-    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
+    context.expiry.restart_count(packed_job)
     check_now(context, Check.JOBS, [job])
     if of_age and (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)):
         check_now(context, Check.HISTORIES, (newest, job, 0))
@@ -145,8 +128,6 @@ def on_retention_changed(context: ApplyContext, packed_job: bytes, job_row: byte
 
 def on_range_skipped(context: ApplyContext, packed_job: bytes, first_ms: int) -> None:
     """Call after storing a new range of skipped ticks. Only a job's oldest range needs a check."""
-    if context.level < levels.EXPIRY_INDEX:
-        return
     cursor = context.writer.cursor(context.tables.skipped)
     if cursor.set_range(packed_job) and cursor.key() == packed_job + keys.pack_id(first_ms):
         if (job_row := job_table.get(context.writer, packed_job)) is None:
@@ -156,10 +137,8 @@ def on_range_skipped(context: ApplyContext, packed_job: bytes, first_ms: int) ->
 
 
 def on_upstream_failed(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
-    if context.level >= levels.EXPIRY_INDEX:
-        key = keys.extra(packed_job, keys.EXTRA_UPSTREAM_FAILED)
-        context.writer.put(context.tables.extras, key, keys.pack_id(context.now_ms))
-        check_job_at_age(context, packed_job, job_row, context.now_ms)
+    context.expiry.note_upstream_failed(packed_job, context.now_ms)
+    check_job_at_age(context, packed_job, job_row, context.now_ms)
 
 
 def check_upstream_failed(context: ApplyContext, packed_jobs: Sequence[bytes]) -> None:

@@ -5,7 +5,7 @@ REPLACED or PRUNED follows the key of the job's *successor*, the job that replac
 EXTRA_PREDECESSOR row points back. state/rules/replacement/ writes the flags, and has their state diagram.
 """
 
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
 
 # An `apply` is about to replace or prune this downstream job. This byte is followed by the highest packed job id that
@@ -35,6 +35,11 @@ def successor_of(reader: Reader, packed_job: bytes) -> bytes:
     """
     row = _row(reader, packed_job)
     return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]
+
+
+def may_forward_outcomes(job_row: bytes) -> bool:
+    """Whether a predecessor's outcomes may pass through this job. Most jobs are fired one-offs without a name."""
+    return job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME or job_row[rows.JOB_STATE] != rows.JOB_FIRED
 
 
 def newest_job_at_suppression(reader: Reader, packed_job: bytes) -> bytes:

@@ -4,42 +4,17 @@ Profiles (job settings) and schedules are interned first: each distinct value is
 by id.
 """
 
-from bisect import bisect_right
 from collections import Counter
-from dataclasses import dataclass
-from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.catalog import Schedule
+from raftsched.state.memory.schedule_interning import InternedSchedule
 from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
-
-_shared_row = lru_cache(maxsize=16)(meta_rows.TickTableRow)
-
-
-@dataclass(slots=True)
-class InternedSchedule:
-    """An interned schedule of the command, and the number of the command's jobs that use it."""
-
-    schedule: Schedule
-    # The first tick of a cron schedule after now. None for an interval, or if the tick table does not reach that far.
-    first_tick_ms: int | None
-    jobs: int
-
-
-def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
-    """Builds a tick table's header row, with the versions of the calendars and time zones that produced its ticks.
-
-    `is_final` means that the schedule has no ticks beyond those in the table.
-    """
-    return _shared_row(is_final, rules.calendars_version, rules.time_zone_database)
 
 
 def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> list[int]:
@@ -56,57 +31,9 @@ def intern_schedules(
     context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns
 ) -> list[InternedSchedule | None]:
     """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
-    counts = Counter(jobs.schedules)
-    added = (
-        _add_new_schedules(context, command, counts)
-        if command.schedules and context.level >= levels.BATCHED_SCHEDULES
-        else {}
+    return context.schedules.intern(
+        command, Counter(jobs.schedules), context.now_ms, was_rewound=bool(context.rewind.epoch)
     )
-    # A schedule that no job uses may still have its tick table. That table is reused if possible, because replacing
-    # thousands of them would take seconds. After a rewind of the clock it is always replaced, because ticks that it
-    # omitted as past may lie in the future again.
-    may_reuse = len(command.schedules) > 1 and context.level >= levels.BATCHED_SCHEDULES and not context.rewind.epoch
-    pending: list[InternedSchedule | None] = []
-    for number in range(1, len(command.schedules) + 1):
-        count = counts[number]
-        if not count or number in added:
-            pending.append(added.get(number))
-            continue
-        new = command.schedules[number - 1]
-        schedule, _ = context.catalog.intern_schedule(new.schedule)
-        users_before = context.ticks.use(schedule, count)
-        first_tick_ms = None
-        if not schedule.every_ms:
-            if not users_before:
-                ticks_ms, rules = list(new.ticks_ms), tick_table(new.rules, is_final=new.final)
-                if not (may_reuse and context.ticks.reuse(schedule, ticks_ms, rules, context.now_ms)):
-                    context.ticks.replace(schedule, ticks_ms, rules)
-            first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
-        pending.append(InternedSchedule(schedule, first_tick_ms, count))
-    return pending
-
-
-def _add_new_schedules(
-    context: ApplyContext, command: command_pb2.CreateJobs, counts: Counter[int]
-) -> dict[int, InternedSchedule]:
-    """Stores the schedules that are not interned yet as one batch. Returns them by their one-based positions."""
-    asked, positions = command.schedules, dict[bytes, int]()
-    for number in sorted(counts.keys() - {0}):
-        positions.setdefault(asked[number - 1].schedule, number)
-    schedules = context.catalog.add_schedules({serialized: counts[number] for serialized, number in positions.items()})
-    added, tables = {}, []
-    for serialized, schedule in schedules.items():
-        new = asked[(number := positions[serialized]) - 1]
-        tables.append((schedule, ticks_ms := new.ticks_ms[:], tick_table(new.rules, is_final=new.final)))
-        at = bisect_right(ticks_ms, context.now_ms)
-        added[number] = InternedSchedule(schedule, ticks_ms[at] if at < len(ticks_ms) else None, counts[number])
-    if tables:
-        context.ticks.begin(tables)
-    for one in added.values():
-        if one.first_tick_ms is None and not one.schedule.every_ms:
-            # Called for its side effect: if the schedule has ended, it starts the scan that makes its jobs COMPLETED.
-            context.ticks.has_ended(one.schedule)
-    return added
 
 
 def write_jobs(

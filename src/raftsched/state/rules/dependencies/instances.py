@@ -210,10 +210,9 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     if seen_ms:
         return units, seen_ms
     _fail_if_no_upstream_recurs(context, job)
-    if context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
-        # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
-        # must check all their instances for that exclusion.
-        context.graph.add_excluded(downstream, 1, keys.MAX_MS)
+    # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
+    # must check all their instances for that exclusion.
+    context.graph.add_excluded(downstream, 1, keys.MAX_MS)
     return units, 0
 
 

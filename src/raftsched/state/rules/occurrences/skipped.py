@@ -4,7 +4,6 @@ Consecutive ticks that were skipped for the same reason are stored as one range.
 feed (the log of events that clients can watch), the metrics and the job's downstreams.
 """
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules import expiry
@@ -49,7 +48,7 @@ def record(
 
 
 def _notify_downstreams(context: ApplyContext, packed_job: bytes, first_ms: int, last_ms: int) -> None:
-    if context.graph.has_edges and context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
+    if context.graph.has_edges:
         context.graph.add_excluded(packed_job, first_ms, last_ms)
 
 

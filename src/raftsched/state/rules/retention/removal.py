@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 
 import lmdb
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry, traces
 from raftsched.state.rules.dependencies import work_queue
@@ -82,15 +81,7 @@ def remove_closed_jobs(
     later Reclaim finds that their job is gone.
     """
     packed_jobs = sorted(jobs)
-    # Most removed jobs are fired one-offs without a name, which forward no outcomes.
-    links_steps = context.level >= levels.STEP_SUCCESSORS
-    linked = [
-        key
-        for key in packed_jobs
-        if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME
-        or (links_steps and jobs[key][rows.JOB_STATE] != rows.JOB_FIRED)
-    ]
-    retired.relink_around(context, linked)
+    retired.relink_around(context, [key for key in packed_jobs if context.may_forward_outcomes(jobs[key])])
     declarations.on_jobs_removed(context, jobs, last_rows)
     if sweeps:
         context.catalog.marks.note_reference_dropped()
