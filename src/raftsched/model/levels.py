@@ -126,6 +126,7 @@ LEASE_MANY = 5  # One command leases executions to many workers.
 OUTDATED_DEAD_LETTERS = 5  # A bulk replay skips a dead letter if its job key has had a newer job.
 MISSED_DEADLINES_FAIL = 5  # An error step counts an upstream's missed start deadline as a failure.
 OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
+READ_BUDGETS = 5  # A command's budget counts the bytes of the large values that it reads.
 REUSED_IDS = 5  # The ids of profiles, names and schedules wrap around, instead of running out.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.

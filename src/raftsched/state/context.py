@@ -151,6 +151,7 @@ class ApplyContext:
         self.may_forward_outcomes = chosen.may_forward_outcomes
         # An entry that raises the level is still hashed with the old function.
         self.writer.new_hash = chosen.new_hash
+        self.writer.counts_reads = chosen.counts_reads
 
     def trim(self) -> None:
         """Drops the in-memory structures that are no longer needed. Call it only between entries."""

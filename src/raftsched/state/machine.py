@@ -193,7 +193,7 @@ class Machine:
         state.digest = writer.take_digest(state.digest, _POSITION.pack(index, context.now_ms))
         self.applied_index, self.applied_term, self.now_ms, self.digest = index, term, state.now_ms, state.digest
         self.dirty_ops += writer.written_rows
-        writer.written_rows = 0
+        writer.written_rows = writer.read_bytes = 0
         self._publish()
         return effects
 

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -25,7 +26,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
-from raftsched.store.files import disk_space
+from raftsched.store.files import disk_space, large_values
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.readahead import Readahead
 from raftsched.store.files.structure import check_end, check_structure
@@ -63,7 +64,7 @@ _COPY_BATCH_BYTES = 4 << 20
 _Row = tuple[bytes, bytes]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Tables:
     """The handles of the named LMDB databases. keys.py, rows.py and the `*_rows.py` modules have their layouts.
 
@@ -156,6 +157,13 @@ class Tables:
         """The counts behind the metrics' gauges, such as paused jobs by namespace."""
         return self.census  # released name
 
+    @cached_property
+    def with_large_values(self) -> frozenset[lmdb._Database]:
+        """The tables in which a value may take more than a few pages. They are read through files/large_values.py."""
+        of_jobs = self.payloads, self.workflows, self.calendars, self.bulk_actions, self.audit, self.feed
+        of_executions = self.execution_blocks, self.execution_payloads, self.results, self.outputs, self.shared_attempts
+        return frozenset((*of_jobs, *of_executions, self.families, self.dedup, self.ready_blocks))
+
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
 
@@ -203,16 +211,27 @@ class View:
         # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
         # The execution index is written by such a callback, so its readers call this first.
         self.catch_up = catch_up
+        # The bytes that `get` and `get_many` have read from tables with large values. Queries limit their work by it.
+        # It depends on the caches in `shared`, so no command may use it.
+        self.read_bytes = 0
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
-        return self.txn.get(key, None, table)
+        if table not in self.tables.with_large_values:
+            return self.txn.get(key, None, table)
+        value = self.cursor(table).get(key)
+        self.read_bytes += len(value or b"")
+        return value
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
-        return self.txn.cursor(table).getmulti(wanted)
+        found = self.cursor(table).getmulti(wanted)
+        if table in self.tables.with_large_values:
+            self.read_bytes += sum(len(value) for _, value in found)
+        return found
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
-        return self.txn.cursor(table)
+        cursor = self.txn.cursor(table)
+        return large_values.wrapped(cursor) if table in self.tables.with_large_values else cursor
 
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table."""

@@ -15,6 +15,7 @@ import xxhash
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
+from raftsched.store.files.large_values import LargeValueCursor, wrapped
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -41,6 +42,7 @@ class Writer:
         self.tables: Tables = store.tables
         self.shared = store.shared
         self._tags = store.tags
+        self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
         self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
         # The running hash of the writes since the last `take_digest`.
@@ -48,6 +50,11 @@ class Writer:
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
         # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
+        # The bytes of large values that the current log entry has read; the machine resets it. Rules add to it
+        # themselves, because a read may count only if every replica makes it, whatever its caches contain.
+        self.read_bytes = 0
+        # Whether `read_bytes` counts towards budgets. The machine sets it from the level.
+        self.counts_reads = False
 
     def take_digest(self, *salt: bytes) -> bytes:
         """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash."""
@@ -62,11 +69,13 @@ class Writer:
         self._store.preempt()
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
+        if table in self._with_large_values:
+            return LargeValueCursor(self._store.write.cursor(table)).get(key)
         return self._store.write.get(key, None, table)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
-        return self._store.write.cursor(table).getmulti(wanted)
+        return self.cursor(table).getmulti(wanted)
 
     def get_all(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes]:
         """Returns the values in the requested order. Raises ImpossibleState if a key does not exist."""
@@ -78,6 +87,8 @@ class Writer:
 
     def get_each(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[bytes | None]:
         """Returns the value of each key, with None for a missing key."""
+        if self._has_large_values(table):
+            return LargeValueCursor(self._store.write.cursor(table)).get_each(wanted)
         return list(map(self._store.write.cursor(table).get, wanted))
 
     def get_consecutive(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
@@ -87,7 +98,7 @@ class Writer:
         """
         if len(wanted) < _FEWEST_CURSOR_MOVES * len(counts):
             return self.get_all(table, wanted)
-        cursor = self._store.write.cursor(table)
+        cursor = self.cursor(table)
         found: list[bytes] = []
         for count in counts:
             end = len(found) + count
@@ -106,7 +117,8 @@ class Writer:
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""
-        return self._store.write.cursor(table)
+        cursor = self._store.write.cursor(table)
+        return wrapped(cursor) if table in self._with_large_values else cursor
 
     def view(self) -> View:
         """Returns a view that includes the uncommitted writes."""
@@ -185,6 +197,8 @@ class Writer:
     def delete_many(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Deletes rows that must exist. Raises ImpossibleState if one does not."""
         cursor = self._store.write.cursor(table)
+        if self._has_large_values(table):
+            LargeValueCursor(cursor).prepare_deletes(keys)
         for key in keys:
             if not cursor.set_key(key):
                 raise ImpossibleState("a row to delete is missing")
@@ -205,6 +219,9 @@ class Writer:
         delete()
         self._count(table, b"-", b"".join(keys), b"")
         self.written_rows += len(keys)
+
+    def _has_large_values(self, table: lmdb._Database) -> bool:
+        return table in self._with_large_values and self._store.write.stat(table)["overflow_pages"] > 0
 
     def _count(self, table: lmdb._Database, kind: bytes, keys: bytes, values: bytes) -> None:
         update = self._hash.update

@@ -42,6 +42,7 @@ class Components(NamedTuple):
     expiry: type[ExpiryWriter] = ExpiryWriter
     graph: type[DependencyQueue] = DependencyQueue
     may_forward_outcomes: Callable[[bytes], bool] = retirement_flags.may_forward_outcomes
+    counts_reads: bool = True
 
 
 _OF_LEVEL_3 = Components(
@@ -54,6 +55,7 @@ _OF_LEVEL_3 = Components(
     schedules=ScheduleInternerOfLevel3,
     expiry=NoExpiryIndex,
     may_forward_outcomes=has_name,
+    counts_reads=False,
 )
 _OF_LEVEL_2 = _OF_LEVEL_3._replace(executions=ExecutionsOfLevel2, feed=FeedOfLevel2, graph=DependencyQueueOfLevel2)
 _OF_LEVEL = {
@@ -66,4 +68,5 @@ _OF_LEVEL = {
 def components_at(level: int, writer: Writer) -> Components:
     if level in _OF_LEVEL:
         return _OF_LEVEL[level]
-    return Components(MigratingExecutions) if GroupReader(writer).has_any else Components()
+    executions = MigratingExecutions if GroupReader(writer).has_any else Executions
+    return Components(executions, counts_reads=level >= levels.READ_BUDGETS)

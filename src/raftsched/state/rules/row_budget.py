@@ -1,22 +1,30 @@
 """Limits the work of one command whose items vary widely in cost.
 
 The limit counts rows written, which is deterministic across replicas and roughly proportional to time. Code that reads
-many rows adds them to the count. When the budget is spent, a later command does the remaining work.
+many rows adds them to the count, and code that reads large values adds their sizes to `Writer.read_bytes`. When the
+budget is spent, a later command does the remaining work.
 """
 
 from raftsched.store.writer import Writer
 
 # Writing this many rows takes about 30 ms of CPU time.
 MAX_ROWS = 3_000
+# In the time of writing one row, a disk with 200 MB/s reads this much.
+BYTES_PER_ROW = 2_048
+
+
+def work_rows(writer: Writer) -> int:
+    """Returns the work of the current log entry so far, in rows."""
+    return writer.written_rows + (writer.read_bytes // BYTES_PER_ROW if writer.counts_reads else 0)
 
 
 class Budget:
-    """An allowance of row writes, counted from the creation of the budget."""
+    """An allowance of work, in rows, counted from the creation of the budget."""
 
     def __init__(self, writer: Writer, rows: int = MAX_ROWS) -> None:
         self._writer = writer
-        self._spent_at = writer.written_rows + rows
+        self._spent_at = work_rows(writer) + rows
 
     @property
     def is_spent(self) -> bool:
-        return self._writer.written_rows >= self._spent_at
+        return work_rows(self._writer) >= self._spent_at

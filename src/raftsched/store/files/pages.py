@@ -27,7 +27,7 @@ _ROW = struct.Struct("=IHH")
 _VALUE_ON_OWN_PAGES = 1
 _NUMBER = struct.Struct("=Q")
 # Linux cuts advice off at the disk's readahead window, which by default has this size.
-_ADVICE_BYTES = 128 << 10
+ADVICE_BYTES = 128 << 10
 # The errors raised for pages that are corrupt or have been reused.
 UNREADABLE = (LookupError, struct.error)
 
@@ -89,8 +89,8 @@ class Pages:
         """Makes the kernel start reading these pages, which must ascend."""
         for first, count in ranges_in(numbers):
             end = (first + count) * self.page_bytes
-            for start in range(first * self.page_bytes, end, _ADVICE_BYTES):
-                os.posix_fadvise(self._descriptor, start, min(_ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
+            for start in range(first * self.page_bytes, end, ADVICE_BYTES):
+                os.posix_fadvise(self._descriptor, start, min(ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
 
     def tree_page(self, number: int, kind: int) -> tuple[bytes, memoryview]:
         """Returns a page that must be of this kind, and the offsets of its rows."""

@@ -1,0 +1,121 @@
+"""Reads a large value from the disk at once, instead of by a page fault for each of its pages.
+
+LMDB stores a value of more than half a page on adjacent *overflow pages*. Moving a cursor touches none of them, but
+py-lmdb touches one after another before it returns the value, even as a buffer. Without readahead (readahead.py), a
+cold value of 4 MiB would wait for the disk 1,024 times. So the kernel is first asked for the whole value.
+
+py-lmdb has no call for a value's address, so this module takes the address from the cursor's C structure. The address
+is used only for advice to the kernel, which changes nothing but speed.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+from collections.abc import Iterable, Iterator
+from typing import Any, cast
+
+import lmdb
+
+from raftsched.store.files.pages import ADVICE_BYTES
+
+# A value up to this size lies in its leaf, unless its key is long.
+_IN_LEAF_BYTES = mmap.PAGESIZE // 2 - 32
+
+# PyDLL keeps the GIL. The advice does not wait for the data, and regaining the GIL can take milliseconds.
+_madvise = ctypes.PyDLL(None).madvise
+_madvise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
+
+
+class _CursorEnd(ctypes.Structure):
+    """The last fields of `CursorObject` in py-lmdb's cpython.c: the current value, and three numbers."""
+
+    _fields_ = (("size", ctypes.c_size_t), ("address", ctypes.c_size_t), ("rest", ctypes.c_int * 3))
+
+
+# Any other build of py-lmdb gets no advice. A test fails then, so that an update includes a check of the structure.
+_KNOWN_CURSOR = lmdb.Cursor if lmdb.__version__ == "3.0.0" and hasattr(lmdb, "cpython") else None
+_END_OFFSET = lmdb.Cursor.__basicsize__ - ctypes.sizeof(_CursorEnd)
+
+
+class LargeValueCursor:
+    """An LMDB cursor that requests a large value before it reads it. Other methods pass through."""
+
+    __slots__ = ("_current", "_cursor", "key", "set_key", "set_range")
+
+    def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
+        self._cursor = cursor
+        is_known = type(cursor) is _KNOWN_CURSOR
+        # Lies within `_cursor`, so it follows each move, and must not outlive the cursor.
+        self._current = _CursorEnd.from_address(id(cursor) + _END_OFFSET) if is_known else _CursorEnd()
+        # The most frequent calls avoid the cost of `__getattr__`.
+        self.key, self.set_key, self.set_range = cursor.key, cursor.set_key, cursor.set_range
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._cursor, name)
+
+    def value(self) -> bytes:
+        if (size := self._current.size) > mmap.PAGESIZE:
+            self._request(size)
+        return self._cursor.value()
+
+    def item(self) -> tuple[bytes, bytes]:
+        return self.key(), self.value()
+
+    def get(self, key: bytes, default: bytes | None = None) -> bytes | None:
+        return self.value() if self.set_key(key) else default
+
+    def get_each(self, wanted: Iterable[bytes]) -> list[bytes | None]:
+        """Returns the value of each key, or None. The disk reads all the large values concurrently."""
+        set_key, value, current = self.set_key, self._cursor.value, self._current
+        found: list[bytes | None] = []
+        requested = []
+        for key in wanted:
+            if not set_key(key):
+                found.append(None)
+            elif current.size <= _IN_LEAF_BYTES:
+                found.append(value())
+            else:
+                self._request(current.size)
+                requested.append((len(found), key))
+                found.append(None)
+        for at, key in requested:
+            found[at] = self._cursor.get(key)
+        return found
+
+    def getmulti(self, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
+        listed = list(wanted)
+        return [(key, value) for key, value in zip(listed, self.get_each(listed), strict=True) if value is not None]
+
+    def __iter__(self) -> Iterator[Any]:
+        return self.iternext()
+
+    def iternext(self, *, keys: bool = True, values: bool = True) -> Iterator[Any]:
+        return self._rows(self._cursor.iternext(values=False), keys=keys, values=values)
+
+    def iterprev(self, *, keys: bool = True, values: bool = True) -> Iterator[Any]:
+        return self._rows(self._cursor.iterprev(values=False), keys=keys, values=values)
+
+    def prepare_deletes(self, wanted: Iterable[bytes]) -> None:
+        """Requests the first page of each large value. LMDB reads that page, and no other, to free the value."""
+        for key in wanted:
+            if self.set_key(key) and self._current.size > _IN_LEAF_BYTES:
+                self._request(1)
+
+    def _rows(self, moves: Iterator[bytes], *, keys: bool, values: bool) -> Iterator[Any]:
+        if not values:
+            return moves
+        return ((key, self.value()) for key in moves) if keys else (self.value() for _ in moves)
+
+    def _request(self, size: int) -> None:
+        """Makes the kernel start reading the first `size` bytes of the current value."""
+        address = self._current.address
+        end = address + size
+        for start in range(address - address % mmap.PAGESIZE, end, ADVICE_BYTES):
+            # The result is ignored: a kernel that refuses the advice still reads correctly.
+            _madvise(start, min(ADVICE_BYTES, end - start), mmap.MADV_WILLNEED)
+
+
+def wrapped(cursor: lmdb.Cursor[bytes]) -> lmdb.Cursor[bytes]:
+    """Returns a LargeValueCursor under the type of LMDB's cursors, which cannot be subclassed."""
+    return cast("lmdb.Cursor[bytes]", LargeValueCursor(cursor))
