@@ -4,8 +4,8 @@ LMDB stores a value of more than half a page on adjacent *overflow pages*. Movin
 py-lmdb touches one after another before it returns the value, even as a buffer. Without readahead (readahead.py), a
 cold value of 4 MiB would wait for the disk 1,024 times. So the kernel is first asked for the whole value.
 
-py-lmdb has no call for a value's address, so this module takes the address from the cursor's C structure. The address
-is used only for advice to the kernel, which changes nothing but speed.
+py-lmdb has no call for a value's address or size, so this module takes both from the cursor's C structure. They also
+allow reading only a part of a value.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class _CursorEnd(ctypes.Structure):
     _fields_ = (("size", ctypes.c_size_t), ("address", ctypes.c_size_t), ("rest", ctypes.c_int * 3))
 
 
-# Any other build of py-lmdb gets no advice. A test fails then, so that an update includes a check of the structure.
+# Any other build of py-lmdb reads whole values, page by page. A test fails then, so that an update includes a check of
+# the structure.
 _KNOWN_CURSOR = lmdb.Cursor if lmdb.__version__ == "3.0.0" and hasattr(lmdb, "cpython") else None
 _END_OFFSET = lmdb.Cursor.__basicsize__ - ctypes.sizeof(_CursorEnd)
 
@@ -56,8 +57,24 @@ class LargeValueCursor:
 
     def value(self) -> bytes:
         if (size := self._current.size) > mmap.PAGESIZE:
-            self._request(size)
+            self._request(0, size)
         return self._cursor.value()
+
+    def size(self) -> int:
+        """Returns the length of the current value, without reading it."""
+        # `key` raises if the transaction has ended, and updates `_current` if a write has moved the value.
+        self.key()
+        return self._current.size or len(self._cursor.value())
+
+    def part(self, start: int, stop: int) -> bytes:
+        """Returns `value()[start:stop]`, and reads no other pages."""
+        self.key()
+        if (size := self._current.size) <= mmap.PAGESIZE:
+            return self._cursor.value()[start:stop]
+        wanted = range(size)[start:stop]
+        if len(wanted) > mmap.PAGESIZE:
+            self._request(wanted.start, wanted.stop)
+        return ctypes.string_at(self._current.address + wanted.start, len(wanted))
 
     def item(self) -> tuple[bytes, bytes]:
         return self.key(), self.value()
@@ -76,7 +93,7 @@ class LargeValueCursor:
             elif current.size <= _IN_LEAF_BYTES:
                 found.append(value())
             else:
-                self._request(current.size)
+                self._request(0, current.size)
                 requested.append((len(found), key))
                 found.append(None)
         for at, key in requested:
@@ -100,20 +117,24 @@ class LargeValueCursor:
         """Requests the first page of each large value. LMDB reads that page, and no other, to free the value."""
         for key in wanted:
             if self.set_key(key) and self._current.size > _IN_LEAF_BYTES:
-                self._request(1)
+                self._request(0, 1)
 
     def _rows(self, moves: Iterator[bytes], *, keys: bool, values: bool) -> Iterator[Any]:
         if not values:
             return moves
         return ((key, self.value()) for key in moves) if keys else (self.value() for _ in moves)
 
-    def _request(self, size: int) -> None:
-        """Makes the kernel start reading the first `size` bytes of the current value."""
-        address = self._current.address
-        end = address + size
-        for start in range(address - address % mmap.PAGESIZE, end, ADVICE_BYTES):
+    def _request(self, start: int, stop: int) -> None:
+        """Makes the kernel start reading these bytes of the current value."""
+        first, end = self._current.address + start, self._current.address + stop
+        for address in range(first - first % mmap.PAGESIZE, end, ADVICE_BYTES):
             # The result is ignored: a kernel that refuses the advice still reads correctly.
-            _madvise(start, min(ADVICE_BYTES, end - start), mmap.MADV_WILLNEED)
+            _madvise(address, min(ADVICE_BYTES, end - address), mmap.MADV_WILLNEED)
+
+
+def of(cursor: lmdb.Cursor[bytes] | LargeValueCursor) -> LargeValueCursor:
+    """Gives the cursor of any table the methods `size` and `part`."""
+    return cursor if isinstance(cursor, LargeValueCursor) else LargeValueCursor(cursor)
 
 
 def wrapped(cursor: lmdb.Cursor[bytes]) -> lmdb.Cursor[bytes]:
