@@ -76,7 +76,7 @@ class Settings:
     clients: int = 2
     fault_s: float = 240.0
     plan: FaultPlan = field(default_factory=FaultPlan)
-    log_keep_entries: int = 200
+    log_keep_entries: int | None = 200
     session_ttl_ms: int = 6_000
     client_pause_s: tuple[float, float] = (0.1, 2.5)
     # The names of the SimClient methods that are chosen much more often than the others.
@@ -144,7 +144,7 @@ class Settings:
             clients=rng.randint(1, 3),
             fault_s=fault_s,
             plan=FaultPlan(tuple(groups), rng.choice(((0.5, 8.0), (3.0, 20.0), (0.1, 2.0))), in_bursts=seed % 3 == 1),
-            log_keep_entries=rng.choice((16, 60, 300, 10_000)),
+            log_keep_entries=rng.choice((16, 60, 300, None)),
             session_ttl_ms=rng.choice((2_000, 5_000, 10_000)),
             client_pause_s=rng.choice(((0.1, 2.5), (0.1, 1.0), (1.0, 6.0), (1.0, 6.0))),
             bad_workers=rng.randint(0, 2),

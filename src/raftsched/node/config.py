@@ -49,7 +49,8 @@ class NodeConfig:
     # Handlers that run longer are recorded as RUNNING.
     started_after_ms: int = 500
     # The number of Raft log entries that are kept for lagging nodes. A node that is further behind gets a snapshot.
-    log_keep_entries: int = 10_000
+    # None: entries are kept by their age and the free disk space (raft/log_compaction.py).
+    log_keep_entries: int | None = None
     # How long a graceful stop waits for calls and worker messages in flight.
     drain_grace_s: float = 10.0
     # The default retention, for jobs that set none. The leader's value applies.
@@ -92,7 +93,7 @@ class NodeConfig:
             raise InvalidField("must be 1 s to 1 h", field="session_ttl_ms")
         if self.verify_every_ms and self.verify_every_ms < 1_000:
             raise InvalidField('must be at least "1s", or "0s" for never', field="verify_every")
-        if self.log_keep_entries < 16:
+        if self.log_keep_entries is not None and self.log_keep_entries < 16:
             raise InvalidField("must be at least 16", field="log_keep_entries")
 
     @property

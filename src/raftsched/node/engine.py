@@ -39,7 +39,7 @@ from raftsched.node.status_warnings import warnings_of
 from raftsched.node.timings_loop import TimingsLoop
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications, VerifyTimer
-from raftsched.raft.config import RaftConfig
+from raftsched.raft.config import LOG_KEEP_ENTRIES, LogWindow, RaftConfig
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
 from raftsched.raft.replica import Replica
@@ -120,7 +120,8 @@ class Engine:
                 node_id=config.node_id,
                 peers=config.peers,
                 entry_max_ops=ENTRY_MAX_OPS,
-                log_keep_entries=config.log_keep_entries,
+                log_keep_entries=config.log_keep_entries or LOG_KEEP_ENTRIES,
+                log_window=None if config.log_keep_entries else LogWindow(),
                 snapshot_dir=config.data_dir / "snapshots",
                 new_cluster=config.new_cluster,
                 bootstrap_wait_ms=config.bootstrap_wait_ms,
@@ -252,6 +253,8 @@ class Engine:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
         if self.disk_watch.poll(self.replica.membership.voters, now_s):
             self._reports.report_at_once()
+        if disk := self.disk_watch.reading:
+            self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve)
         self._reports.send_overdue(now_s)
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
@@ -348,7 +351,7 @@ class Engine:
             self.machine.commit()
         self._verifications.close()
         self.replica.destroy()
-        self._log.close()
+        self._log.close(saves_commit_index=self.replica.has_failed_entry)
         self.machine.close()
 
     # --- the effects of applied entries -------------------------------------------------------------------------------

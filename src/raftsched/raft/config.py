@@ -8,6 +8,18 @@ from raftsched.model.errors import InvalidField
 
 APPLY_SLICE_MS = 100
 MIB = 1 << 20
+LOG_KEEP_ENTRIES = 10_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogWindow:
+    """The limits of the log by time; see log_compaction.py."""
+
+    # Entries stay this long, which covers a reboot of ten minutes, unless they take more than `max_bytes`.
+    recent_ms: int = 15 * 60_000
+    max_bytes: int = 4_096 * MIB
+    # No entry stays longer, because entries contain the payloads of jobs that may have been deleted.
+    max_age_ms: int = 24 * 3_600_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,8 +87,10 @@ class RaftConfig:
     state_commit_max_ops: int = 200_000
 
     # The log is compacted when it exceeds either limit. A follower that needs a compacted entry gets a snapshot.
-    log_keep_entries: int = 10_000
+    log_keep_entries: int = LOG_KEEP_ENTRIES
     log_keep_bytes: int = 256 * MIB
+    # Keeps recent entries beyond these limits, and deletes old entries within them.
+    log_window: LogWindow | None = None
     # The most entries that one call of `Replica.tick` compacts.
     compact_max_entries: int = 1_000
 

@@ -4,31 +4,44 @@ Changes are visible at once, and durable after a flush. `journal.py` presents th
 `log_records.py` defines its records.
 """
 
+import logging
 from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
 import lmdb
 
 from raftsched.model.errors import ImpossibleState, OtherFormat, StoreCorrupt
 from raftsched.raft import log_records as records
+from raftsched.raft import log_scans
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import MIB
 from raftsched.raft.log_records import Change, Delete, LogEntry, LogState, Put
 from raftsched.raft.log_roots import check_roots
 from raftsched.raft.ports import Background
 from raftsched.store.environment import unusable
+from raftsched.store.files import disk_space, large_values
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_end, check_structure
+
+logger = logging.getLogger(__name__)
 
 # Selects the file format of LMDB 0.9, which LMDB's tools and older bindings can read.
 LMDB_MAJOR = 0
 
-# `RaftLog.check` reads this many entries per transaction. LMDB cannot reuse freed pages while a transaction is open.
-CHECK_SLICE_ENTRIES = 256
+# The most entries that stay in memory once they are on disk, and that are verified at a start.
+CACHE_ENTRIES = 10_000
+# The structure of a larger file is not checked at a start, which must not take longer as the log grows.
+CHECKED_FILE_BYTES = 32 * MIB
+# The time that one write may spend on returning free pages to the file system.
+RELEASE_WITHIN_S = 0.005
+
+
+class _Written(NamedTuple):
+    size_bytes: int
+    unreleased_bytes: int
 
 
 class RaftLog:
@@ -48,6 +61,8 @@ class RaftLog:
 
     Invariant: at most one write is in flight, and every entry that is not on disk yet is in the cache.
 
+    Neither memory nor the time to open the log grows with the number of entries.
+
     Older entries are read from the disk, and their checksums verified. Opening and reading raise StoreCorrupt, which
     names the corrupt record, or OSError.
     """
@@ -65,7 +80,7 @@ class RaftLog:
         """Opens or creates the log in the directory `path`. Raises OtherFormat for an unsupported file format.
 
         The newest entries stay in memory, up to `cache_bytes`. The checksums of the last `verify_bytes` are verified
-        now, and the others when they are read. With `durable` false, the log never syncs the disk.
+        now, and the others when they are read. CACHE_ENTRIES limits both. With `durable` false, the log never syncs.
         """
         self._path = path
         self._background = background if background is not None else InlineBackground()
@@ -75,10 +90,12 @@ class RaftLog:
         self._cache: dict[int, LogEntry] = {}
         self._cache_first = 1
         self._cached_bytes = 0
-        # The command size of every entry in the log, so that compaction can count bytes without reading. `_bytes` is
-        # the sum.
-        self._sizes: deque[int] = deque()
-        self._bytes = 0
+        # The size of the entries' pages after the last finished write. `_bytes` is that size, adjusted by the commands
+        # that were appended or deleted since.
+        self._written_bytes = self._bytes = 0
+        # The bytes of free pages that the next write returns to the file system, and those that the last attempt could
+        # not return, as on a file system without holes.
+        self._release_bytes = self._unreleased_bytes = 0
         # Parallel lists: the first index of each term in the log, and that term. They let `term_at` work without
         # reading.
         self._term_starts: list[int] = []
@@ -98,7 +115,7 @@ class RaftLog:
         self._closed = False
         is_new = not (path / "data.mdb").exists()
         path.mkdir(parents=True, exist_ok=True)
-        check_structure(path / "data.mdb")
+        check_structure(path / "data.mdb", max_bytes=CHECKED_FILE_BYTES)
         check_roots(path / "data.mdb")
         try:
             # With `metasync`, LMDB also syncs the meta page that makes a commit visible. The state's store omits that,
@@ -130,35 +147,29 @@ class RaftLog:
 
     def _load(self, verify_bytes: int) -> None:
         with self._env.begin(buffers=True) as txn:
-            packed = txn.get(records.STATE_KEY, db=self._state_db)
-            self._state = LogState.unpack(bytes(packed)) if packed is not None else LogState()
-            self._last_index, term = self._state.base_index, self._state.base_term
-            for entry_key, record in txn.cursor(self._entries_db):
-                index = records.index_of(entry_key)
-                if index != self._last_index + 1:
-                    raise StoreCorrupt(f"log entry {self._last_index + 1} is missing, {index} follows")
-                entry_term = records.term_of(index, record)
-                if entry_term < term:
-                    raise StoreCorrupt(f"log entry {index} has term {entry_term}, the one before it {term}")
-                term = entry_term
-                self._note_entry(index, term, len(record) - records.HEAD_BYTES)
-            if packed is None and self._sizes:
+            self._state = records.read_state(txn, self._state_db)
+            self._last_index = log_scans.last_index(txn, self._entries_db, self.base_index)
+            self._written_bytes = self._bytes = records.table_bytes(txn, self._entries_db)
+            indexes = range(self.first_index, self._last_index + 1)
+            for start, term in log_scans.term_starts(txn, self._entries_db, indexes, self.base_term):
+                self._term_starts.append(start)
+                self._terms.append(term)
+            if indexes and txn.get(records.STATE_KEY, db=self._state_db) is None:
                 raise StoreCorrupt("the log's state record (term, vote, commit index) is missing")
             if not self._state.base_index <= self._state.commit_index <= self._last_index:
                 raise StoreCorrupt(
                     f"the commit index {self._state.commit_index} is outside of the log, "
                     f"{self._state.base_index} to {self._last_index}"
                 )
-            if term > self._state.term:
-                raise StoreCorrupt(f"the last entry has term {term}, the log's own is {self._state.term}")
+            if self.last_term > self._state.term:
+                raise StoreCorrupt(f"the last entry has term {self.last_term}, the log's own is {self._state.term}")
             self._cache_first = self._last_index + 1
             checked = 0
-            newest = range(self._last_index, self._state.base_index, -1)
-            for index, size in zip(newest, reversed(self._sizes), strict=True):
-                checked += size
+            for index in reversed(indexes[-CACHE_ENTRIES:]):
+                entry = records.read_entry(txn, self._entries_db, index)
+                checked += len(entry.command)
                 if checked > verify_bytes:
                     break
-                entry = records.unpack_entry(index, txn.get(records.key(index), b"", db=self._entries_db))
                 if checked <= self._cache_bytes:
                     self._cache[index] = entry
                     self._cache_first = index
@@ -213,7 +224,13 @@ class RaftLog:
 
     @property
     def size_bytes(self) -> int:
+        """The disk space that the entries need."""
         return self._bytes
+
+    @property
+    def file_bytes(self) -> int:
+        """The disk space that the log occupies, with its free pages."""
+        return disk_space.allocated_bytes(self._path / "data.mdb")
 
     @property
     def cached_bytes(self) -> int:
@@ -235,8 +252,6 @@ class RaftLog:
         last = self._last_index if last is None else min(last, self._last_index)
         if first <= self._state.base_index:
             raise ImpossibleState(f"log entry {first} was compacted away; the log starts at {self.first_index}")
-        # The bytes that count towards `max_bytes` are measured on the entries themselves. `_sizes` has them too, but
-        # one lookup in the middle of that long deque takes as long as handling a thousand entries.
         found = [] if first >= self._cache_first else self._read(first, min(last + 1, self._cache_first), max_bytes)
         size, index = sum(len(entry.command) for entry in found), first + len(found)
         while self._cache_first <= index <= last:
@@ -280,7 +295,7 @@ class RaftLog:
         A node's verification and `raftsched repair` use it.
         """
         try:
-            return _check_entries(self._env, self._entries_db, self._state_db, pause)
+            return log_scans.check_entries(self._env, self._entries_db, self._state_db, pause)
         except lmdb.Error as error:
             raise unusable(self._path, error) from error
         except StoreCorrupt as error:
@@ -290,13 +305,29 @@ class RaftLog:
         """Returns the index to compact to, so that at most `keep_entries` entries and `keep_bytes` bytes remain.
 
         That is `base_index` if the log is already within both limits. The result is at most `max_entries` beyond the
-        base, which bounds the work of one call.
+        base, and about records.STEP_BYTES, which bounds the work of one call.
         """
-        entries, size, end = len(self._sizes), self._bytes, 0
-        while end < max_entries and entries - end > 0 and (entries - end > keep_entries or size > keep_bytes):
-            size -= self._sizes[end]
-            end += 1
-        return self._state.base_index + end
+        end, size = self.base_index, self._bytes
+        sizes = self._sizes(end + 1, min(end + max_entries, self._last_index))
+        while (self._last_index - end > keep_entries or size > keep_bytes) and self._bytes - size < records.STEP_BYTES:
+            if (oldest := next(sizes, None)) is None:
+                break
+            end, size = end + 1, size - oldest
+        return end
+
+    def _sizes(self, first: int, last: int) -> Iterator[int]:
+        """Yields the size of each command from `first` to `last`, without reading it."""
+        if on_disk := range(first, min(last + 1, self._cache_first)):
+            try:
+                with self._env.begin() as txn:
+                    cursor = large_values.of(txn.cursor(self._entries_db))
+                    for index in on_disk:
+                        if not cursor.set_key(records.key(index)):
+                            raise StoreCorrupt(f"{self._path}: log entry {index} is missing")
+                        yield cursor.size() - records.HEAD_BYTES
+            except lmdb.Error as error:
+                raise unusable(self._path, error) from error
+        yield from (len(self._cache[index].command) for index in range(max(first, self._cache_first), last + 1))
 
     # --- changes ------------------------------------------------------------------------------------------------------
 
@@ -322,8 +353,8 @@ class RaftLog:
             return
         self._changes.append(Delete(index, None))
         self._must_flush = True
+        self._bytes -= sum(self._sizes(index, self._last_index))
         for gone in range(index, self._last_index + 1):
-            self._bytes -= self._sizes.pop()
             self._uncache(gone)
         keep = bisect_right(self._term_starts, index - 1)
         del self._term_starts[keep:], self._terms[keep:]
@@ -343,8 +374,8 @@ class RaftLog:
             return
         # This does not ask for a flush: until the next one, the disk only has more entries than it needs.
         self._changes.append(Delete(base + 1, index))
-        for gone in range(base + 1, index + 1):
-            self._bytes -= self._sizes.popleft()
+        self._bytes -= sum(self._sizes(base + 1, index))
+        for gone in range(self._cache_first, index + 1):
             self._uncache(gone)
         drop = bisect_right(self._term_starts, index)
         if drop:
@@ -364,7 +395,6 @@ class RaftLog:
         self._changes.append(Delete(0, None))
         self._must_flush = True
         self._cache.clear()
-        self._sizes.clear()
         self._term_starts.clear()
         self._terms.clear()
         self._cached_bytes = self._bytes = 0
@@ -405,7 +435,6 @@ class RaftLog:
         if not self._terms or self._terms[-1] != term:
             self._term_starts.append(index)
             self._terms.append(term)
-        self._sizes.append(size)
         self._bytes += size
         self._last_index = index
 
@@ -431,6 +460,23 @@ class RaftLog:
         """The ticket of the write in flight, or 0 if there is none."""
         return self._submitted if self._in_flight else 0
 
+    def request_flush(self) -> None:
+        """Makes the next `flush` write even changes that could wait, such as a compaction."""
+        self._must_flush = True
+
+    def release_space(self, spare_bytes: int) -> bool:
+        """Has the next flush return some of the free pages beyond `spare_bytes` to the file system, by punching holes.
+
+        Returns whether there are enough of them for that.
+        """
+        # Pages are released one write after the write that frees them, so unwritten deletions do not count.
+        surplus = self.file_bytes - max(self._bytes, self._written_bytes) - spare_bytes
+        self._unreleased_bytes = max(0, min(self._unreleased_bytes, surplus))
+        if surplus - self._unreleased_bytes < spare_bytes:
+            return False
+        self._release_bytes, self._must_flush = surplus, True
+        return True
+
     def flush(self) -> int:
         """Starts writing all changes so far, and returns the ticket of the write that makes them durable.
 
@@ -454,72 +500,70 @@ class RaftLog:
         self._in_flight = True
         self._in_flight_last = self._last_index
         self._submitted += 1
-        state = self._state
+        state, release_bytes, self._release_bytes = self._state, self._release_bytes, 0
         self._background.submit(
-            partial(records.write, self._env, self._entries_db, self._state_db, changes, state),
-            partial(self._on_written, self._submitted, state.term),
+            partial(self._write, changes, state, self._written_bytes - self._bytes, release_bytes),
+            partial(self._on_written, self._submitted, state.term, self._bytes),
         )
 
-    def _on_written(self, ticket: int, term: int, _result: None, error: Exception | None) -> None:
+    def _write(self, changes: list[Change], state: LogState, deleted_bytes: int, release_bytes: int) -> _Written:
+        """Runs in the background. Holes are punched here, because no other write may be under way meanwhile."""
+        if deleted_bytes > 4 * records.STEP_BYTES:
+            records.compact_in_steps(self._env, self._entries_db, self._state_db, state.base_index)
+        size_bytes = records.write(self._env, self._entries_db, self._state_db, changes, state)
+        try:
+            if not release_bytes or disk_space.release_free_pages(
+                self._path / "data.mdb",
+                freed_before=disk_space.oldest_needed_commit(self._env),
+                wanted_bytes=release_bytes,
+                within_s=RELEASE_WITHIN_S,
+            ):
+                return _Written(size_bytes, 0)
+        except OSError as error:
+            logger.warning("cannot release disk space in %s: %s", self._path, error)
+        return _Written(size_bytes, release_bytes)
+
+    def _on_written(
+        self, ticket: int, term: int, estimated_bytes: int, written: _Written | None, error: Exception | None
+    ) -> None:
         if error is not None:
             raise error
+        assert written is not None
+        self._written_bytes = written.size_bytes
+        self._bytes += written.size_bytes - estimated_bytes
+        self._unreleased_bytes = written.unreleased_bytes or self._unreleased_bytes
         self._in_flight = False
         self._flushed = ticket
         self._durable = max(self._durable, self._in_flight_last)
         self._durable_term = term
-        while self._cached_bytes > self._cache_bytes and self._cache_first <= self._durable:
+        while self._cache_first <= self._durable and (
+            self._cached_bytes > self._cache_bytes or len(self._cache) > CACHE_ENTRIES
+        ):
             self._uncache(self._cache_first)
             self._cache_first += 1
         if self._flush_again:
             self._submit()
 
-    def close(self) -> None:
-        """Waits for a write that has begun, and closes the files. Unflushed changes are lost."""
-        if not self._closed:
-            self._closed = True
-            self._background.close()
-            self._env.close()
+    def close(self, *, saves_commit_index: bool = False) -> None:
+        """Waits for a write that has begun, and closes the files. Unflushed changes are lost.
+
+        `saves_commit_index` first records which of the entries on disk are committed.
+        """
+        if self._closed:
+            return
+        self._closed = True
+        self._background.close()
+        with self._env:
+            if saves_commit_index:
+                with self._env.begin() as txn:
+                    state = records.read_state(txn, self._state_db)
+                if (known := min(self.commit_index, self._durable)) > state.commit_index:
+                    records.write(self._env, self._entries_db, self._state_db, [], state._replace(commit_index=known))
 
     def __len__(self) -> int:
-        return len(self._sizes)
+        return self._last_index - self._state.base_index
 
     def __getitem__(self, positions: slice) -> list[tuple[bytes, int, int]]:
         """Returns (command, index, term) for a slice of the entries. Position 0 is `first_index`."""
         entries = {index: self.entry(index) for index in range(self.first_index, self._last_index + 1)[positions]}
         return [(entry.command, index, entry.term) for index, entry in entries.items()]
-
-
-def _check_entries(
-    environment: lmdb.Environment, entries: Any, states: Any, pause: Callable[[], None] = lambda: None
-) -> int:
-    """Verifies the checksums of all entries on disk, and returns their number.
-
-    Raises StoreCorrupt at the first corrupt or missing entry. The scan may run on another thread while the core thread
-    keeps changing the log. `entries` and `states` are the log's two LMDB databases. `pause` is called between
-    transactions; it may sleep, or raise to abort the scan.
-    """
-    checked, index, last = 0, 0, 0
-    while True:
-        with environment.begin(buffers=True) as txn:
-            packed = txn.get(records.STATE_KEY, db=states)
-            state = LogState.unpack(bytes(packed)) if packed is not None else LogState()
-            with txn.cursor(entries) as cursor:
-                last = records.index_of(cursor.key()) if cursor.last() else state.base_index
-                # The log may have been compacted or truncated since the last transaction.
-                first = max(index, state.base_index + 1)
-                index = min(first + CHECK_SLICE_ENTRIES, last + 1)
-                checked += _check_slice(cursor, first, index)
-                if index > last:
-                    return checked
-        pause()
-
-
-def _check_slice(cursor: Any, first: int, end: int) -> int:
-    cursor.set_range(records.key(first))
-    for index in range(first, end):
-        found = cursor.key()
-        if found != records.key(index):
-            raise StoreCorrupt(f"log entry {index} is missing")
-        records.unpack_entry(index, cursor.value())
-        cursor.next()
-    return max(0, end - first)

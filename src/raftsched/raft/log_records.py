@@ -26,6 +26,8 @@ _STATE = struct.Struct(">HQQQQQ?Q")
 _CHECKSUM = struct.Struct(">I")
 
 HEAD_BYTES = _ENTRY_HEAD.size
+# About this many bytes of entries are deleted at once.
+STEP_BYTES = 4 << 20
 
 # LMDB returns bytes, or a view of its pages that is valid while the transaction is open.
 Buffer = bytes | memoryview
@@ -132,8 +134,30 @@ class Delete:
 Change = Put | Delete
 
 
-def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Sequence[Change], state: LogState) -> None:
-    """Writes the changes, in order, and the state record in one transaction. A crash keeps all of them or none."""
+def read_state(txn: Any, states: Any) -> LogState:
+    """Returns the state record, or that of a new log if there is none. Raises StoreCorrupt or OtherFormat."""
+    packed = txn.get(STATE_KEY, db=states)
+    return LogState() if packed is None else LogState.unpack(bytes(packed))
+
+
+def read_entry(txn: Any, entries: Any, index: int) -> LogEntry:
+    """Returns a verified entry. Raises StoreCorrupt."""
+    if (record := txn.get(key(index), db=entries)) is None:
+        raise StoreCorrupt(f"log entry {index} is missing")
+    return unpack_entry(index, record)
+
+
+def table_bytes(txn: Any, entries: Any) -> int:
+    """Returns the size of the pages that hold the entries, in constant time."""
+    found = txn.stat(entries)
+    return int(found["psize"] * (found["branch_pages"] + found["leaf_pages"] + found["overflow_pages"]))
+
+
+def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Sequence[Change], state: LogState) -> int:
+    """Writes the changes, in order, and the state record in one transaction. A crash keeps all of them or none.
+
+    Returns the new `table_bytes`.
+    """
     with environment.begin(write=True) as txn:
         with txn.cursor(entries) as cursor:
             for change in changes:
@@ -146,6 +170,23 @@ def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Seq
                 if not cursor.put(key(change.index), record, append=True):
                     raise StoreCorrupt(f"log entry {change.index} is on disk already")
         txn.put(STATE_KEY, state._replace(transaction=txn.id()).pack(), db=states)
+        return table_bytes(txn, entries)
+
+
+def compact_in_steps(environment: lmdb.Environment, entries: Any, states: Any, end: int) -> None:
+    """Deletes the committed entries up to `end` from the disk, in transactions of about STEP_BYTES.
+
+    LMDB lists the pages that one transaction frees in one record, and writes the rest of that record again with every
+    commit that takes pages from it. One large deletion would therefore slow down all later flushes.
+    """
+    while True:
+        with environment.begin(buffers=True) as txn:
+            state = read_state(txn, states)
+            count = 1 + txn.stat(entries)["entries"] * STEP_BYTES // max(1, table_bytes(txn, entries))
+            if (base := min(end, state.commit_index, state.base_index + count)) <= state.base_index:
+                return
+            state = state._replace(base_index=base, base_term=read_entry(txn, entries, base).term)
+        write(environment, entries, states, [Delete(0, base)], state)
 
 
 def _delete(cursor: Any, change: Delete) -> None:

@@ -11,8 +11,10 @@ import math
 import random
 from collections.abc import Callable
 
+import lmdb
+
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining
+from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.raft import guards, wire
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.change_requests import Done
@@ -20,7 +22,7 @@ from raftsched.raft.command_queue import CommandQueue
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
-from raftsched.raft.entries import LEVEL, MEMBERSHIP, NO_OP, REGULAR
+from raftsched.raft.entries import LEVEL, MEMBERSHIP, REGULAR, cause_of, to_apply
 from raftsched.raft.forwarding import Forwarding
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.leadership_transfer import LeadershipTransfer
@@ -42,6 +44,8 @@ from raftsched.state.results import Effects
 logger = logging.getLogger(__name__)
 
 _RESPONSES = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
+# The errors of applying that come from this node's files, and not from the entry.
+_DISK_ERRORS = (StoreCorrupt, OtherFormat, OSError, lmdb.Error)
 
 
 class Replica:
@@ -81,6 +85,8 @@ class Replica:
         self.node_id = config.node_id
         # The error that stopped this replica. The engine also sets it when the node's state has diverged.
         self.fatal: Exception | None = None
+        # Whether that error is a committed entry that cannot be applied.
+        self.has_failed_entry = False
         # The number of terms with a known leader that this process has seen, including the first, and the last such
         # term.
         self.leader_changes = self._last_led_term = 0
@@ -178,6 +184,10 @@ class Replica:
         """Asks the leader to announce its commit index without delay, because a reader here waits for an entry."""
         if self.leader_id is not None and not self.is_leader:
             self._wire.post_body(self.leader_id, forward=peer_pb2.Forward())
+
+    def set_spare_disk_bytes(self, spare_bytes: int) -> None:
+        """Reports the free disk space of which the log may take a share. It is negative if the node lacks space."""
+        self._compaction.spare_disk_bytes = spare_bytes
 
     # --- members and leadership ---------------------------------------------------------------------------------------
 
@@ -428,7 +438,7 @@ class Replica:
         has_committed = self._replicate(now_s)
         is_idle = not (self._apply_one() and self._can_apply())
         self._commits.poll(self._clock.monotonic(), is_idle=is_idle)
-        self._compaction.poll()
+        self._compaction.poll(now_s)
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
         self._transport.flush()
@@ -502,15 +512,18 @@ class Replica:
             return False
         index = self._machine.applied_index + 1
         term, command, _ = self._log.entry(index)
-        kind = command[:1]
-        if kind not in (REGULAR, NO_OP, MEMBERSHIP, LEVEL):
-            raise ImpossibleState(f"entry {index} is of a kind that this version does not know: {kind.hex()}")
         self._begin_slice()
-        effects = self._machine.apply_entry(index, term, b"" if kind == NO_OP else command[1:])
+        try:
+            effects = self._machine.apply_entry(index, term, to_apply(command))
+        except _DISK_ERRORS:
+            raise
+        except Exception as error:
+            self.has_failed_entry = True
+            raise ImpossibleState(f"entry {index} cannot be applied: {cause_of(error)}") from error
         self._slice_end_s = math.inf
         if self._preemption_error is not None:
             raise self._preemption_error
-        if kind == MEMBERSHIP:
+        if command[:1] == MEMBERSHIP:
             self._roster.applied(index)
         self._recovery.on_applied(command)
         self._commits.applied(self._clock.monotonic())
@@ -538,7 +551,7 @@ class Replica:
     def _seconds_to_wait(self) -> float:
         now_s = self._clock.monotonic()
         due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
-        due_s = min(due_s, self._recovery.due_s)
+        due_s = min(due_s, self._recovery.due_s, self._compaction.due_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._leadership_transfer.target is not None:
             # The timeouts of reads, commands, changes and transfers are coarse, so checking once per heartbeat is

@@ -55,6 +55,11 @@ class StateCommits:
         if self._dirty_since_s is None:
             self._dirty_since_s = now_s
 
+    def make_safe(self, now_s: float) -> None:
+        """Schedules a commit if `safe_index` lags, which on an idle node it would do until the next entry."""
+        if self._safe_index < self._machine.applied_index:
+            self.applied(now_s)
+
     def installed(self, index: int) -> None:
         """Records that a snapshot has durably replaced the state, up to `index`."""
         self._dirty_since_s = None

@@ -5,15 +5,17 @@ Any flipped bit in the log's file is either detected or harmless, also while the
 
 import random
 import shutil
-from collections import deque
 from collections.abc import Callable
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
-from raftsched.raft.log import CHECK_SLICE_ENTRIES, RaftLog
+from raftsched.raft import log_records
+from raftsched.raft.log import CACHE_ENTRIES, RaftLog
 from raftsched.raft.log_records import LogState
+from raftsched.raft.log_scans import CHECK_SLICE_ENTRIES
 from tests.unit.raft.support import ManualBackground
 
 PAGE = 4_096
@@ -187,20 +189,21 @@ def test_entries_are_read_from_memory_and_disk_alike(tmp_path: Path) -> None:
     log.close()
 
 
-def test_reading_the_middle_of_the_log_does_not_traverse_the_deque_of_sizes(tmp_path: Path) -> None:
-    """While a follower receives a large snapshot, the log may grow to millions of entries, which are then all sent."""
-    steps = []
-
-    class Sizes(deque[int]):
-        def __getitem__(self, at: int) -> int:  # type: ignore[override]
-            steps.append(min(at, len(self) - at))
-            return super().__getitem__(at)
-
-    log = make(tmp_path, count=1_000, cache_bytes=5_000)
-    log._sizes = Sizes(log._sizes)
-    assert [entry.command for entry in log.entries(495, 45)] == [b"entry %d" % index for index in range(495, 500)]
-    assert sum(steps) < 10
+def test_a_long_log_is_neither_kept_in_memory_nor_read_at_a_start(tmp_path: Path) -> None:
+    terms = [1] * CACHE_ENTRIES + [2] + [4] * 777 + [5] * CACHE_ENTRIES
+    log = make(tmp_path)
+    log.set_term(5, 0)
+    for index, term in enumerate(terms, 1):
+        log.append(index, term, b"x")
+    log.flush()
+    assert log.cached_bytes == CACHE_ENTRIES
     log.close()
+    with mock.patch.object(log_records, "term_of", side_effect=log_records.term_of) as reads:
+        again = RaftLog(tmp_path, verify_bytes=10)
+    assert reads.call_count < 100
+    assert [again.term_at(index) for index in range(1, len(again) + 1)] == terms
+    assert again.size_bytes == log.size_bytes
+    again.close()
 
 
 def test_an_entry_is_not_dropped_from_memory_before_it_is_on_disk(tmp_path: Path) -> None:

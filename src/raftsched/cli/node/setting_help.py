@@ -24,8 +24,8 @@ SETTINGS_WITHOUT_OPTION = {
     ),
     "log_keep_entries": SettingHelp(
         "How many Raft log entries are kept for followers that lag; at least 16. Fewer are kept if they would exceed "
-        "256 MiB. A follower that needs older entries gets a snapshot.",
-        "10000",
+        "256 MiB. A follower that needs older entries gets a snapshot. Without this setting, the log keeps 10,000 "
+        "entries, and all of the last 15 minutes if the disk has room, but none for more than 24 hours."
     ),
     "disk_reserve": SettingHelp(
         'Disk space that the node tries to keep free, such as "4GiB". New work is refused unless a majority of the '

@@ -12,6 +12,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import lmdb
+
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.pages import ROOT_PAGES, UNREADABLE, Pages
 
@@ -42,6 +44,15 @@ def allocate(path: Path, size: int) -> None:
     except OSError:
         path.unlink(missing_ok=True)
         raise
+
+
+def oldest_needed_commit(environment: lmdb.Environment) -> int:
+    """Returns the `freed_before` with which `release_free_pages` is safe for an open environment."""
+    # A freed page may still be needed by an open reader, or by the commit before the last, to which a power loss may
+    # return the file. LMDB spares the same pages (mdb_find_oldest). The columns of its reader table are process, thread
+    # and transaction id.
+    columns = (line.split()[-1] for line in environment.readers().splitlines())
+    return min([environment.info()["last_txnid"], *(int(commit) for commit in columns if commit.isdigit())])
 
 
 def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, within_s: float) -> int:
