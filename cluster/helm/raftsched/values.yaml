@@ -33,6 +33,7 @@ nodes:
     size: 10Gi
     className: ""
   # Additional node settings, as environment variables. For example: RAFTSCHED_RETENTION_MAX_AGE: 7d
+  # A new cluster removes its oldest successes above 50% of the volume. RAFTSCHED_RETENTION_MAX_SIZE changes that.
   env: {}
   # Additional volumes, such as a Secret with the mail server's password.
   volumes: []

@@ -131,7 +131,7 @@ from raftsched.client.forecasts import (
     ScheduleMarkKind,
     SchedulePreview,
 )
-from raftsched.client.health import ClusterHealth, HealthProblem, HealthProblemKind, Verdict
+from raftsched.client.health import ClusterHealth, DiskForecast, HealthProblem, HealthProblemKind, Storage, Verdict
 from raftsched.client.input_warnings import InputWarning
 from raftsched.client.journals import JournalEntry, JournalEntryType, JournalOutcome
 from raftsched.client.messages.failure_reports import PlainFailure
@@ -270,6 +270,7 @@ __all__ = [
     "DependencyCycle",
     "DependencyRule",
     "DirectSender",
+    "DiskForecast",
     "DisksNearlyFull",
     "Draining",
     "EnsureOutcome",
@@ -402,6 +403,7 @@ __all__ = [
     "Snooze",
     "StepFailed",
     "StopReason",
+    "Storage",
     "Suspended",
     "SyncClient",
     "Task",

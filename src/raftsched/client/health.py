@@ -1,6 +1,6 @@
 """The result of `Client.health`: an overall verdict, and the problems that were found."""
 
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from raftsched.client.enums.health import HealthProblemKind as HealthProblemKind
 from raftsched.client.enums.health import Verdict as Verdict
@@ -40,12 +40,44 @@ class HealthProblem:
 
 
 @frozen(kw_only=True)
+class DiskForecast:
+    """When a node's disk will be full."""
+
+    node: int
+    disk_bytes: int
+    state_bytes: int
+    # What the state may still gain before the disk is down to its reserve.
+    room_bytes: int
+    # The lasting growth, and the time over which it was measured; None in the node's first minute.
+    growth_bytes_per_day: int
+    observed: timedelta | None
+    # None if retention or the size budget ends the growth first.
+    full_time: datetime | None
+    # The retention settings that would fit; None where a change would not help.
+    fitting_max_age: timedelta | None
+    fitting_request_ids: timedelta | None
+
+
+@frozen(kw_only=True)
+class Storage:
+    """The size budget of the state, and the forecast for the disks."""
+
+    summary: str
+    budget_bytes: int | None
+    # The budget has removed successes that fired until this time; None if it has not shortened the history.
+    evicted_until_time: datetime | None
+    disks: tuple[DiskForecast, ...]
+
+
+@frozen(kw_only=True)
 class ClusterHealth:
     """The health of the nodes and of the jobs. `problems` has at most five entries of each kind."""
 
     verdict: Verdict
     summary: str
     problems: tuple[HealthProblem, ...]
+    # None if the node is not serving, or runs a release before 0.5.0.
+    storage: Storage | None = None
 
 
 def health_value(health: cluster_pb2.GetHealthResponse) -> ClusterHealth:

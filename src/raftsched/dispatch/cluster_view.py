@@ -7,7 +7,7 @@ the snapshot.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from raftsched.internal.v1.report_pb2 import WorkerSlots
+from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook, WorkerSlots
 from raftsched.model import levels
 from raftsched.v1.cluster_pb2 import NodePorts
 
@@ -36,6 +36,8 @@ class PeerView:
     # How far the member is behind with its workers, and whether it is their bottleneck; see load.py.
     worker_delay_ms: int = 0
     is_overloaded: bool = False
+    # The member's disk and its forecast, or None if it has reported none.
+    disk: DiskOutlook | None = field(default=None, hash=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,8 @@ class ClusterView:
     dead_letter_quota: int = 0
     # This node's disk while it is nearly full, and None otherwise.
     full_disk: DiskView | None = None
+    # The size budget, as this node or the latest leader has reported it.
+    budget: BudgetStatus = field(default_factory=BudgetStatus, hash=False)
     # None if no verification has run since the node started.
     verification: VerificationView | None = None
     # One sentence for each risk on this node that is not serious enough for an alarm.

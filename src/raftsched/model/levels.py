@@ -121,6 +121,7 @@ BORROWED_PLACES = 5  # A parent can exceed a concurrency limit under which its o
 CREATE_MANY = 5  # The single creates of a round share one command.
 JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.
 KEY_HOLDERS = 5  # A cancelled handler keeps its keys until it stops, and a job key covers all descendants.
+LARGE_VALUES = 5  # Payloads and results may have 4 MiB, and sessions say whether they accept such payloads.
 LASTING_FAILURES = 5  # An upstream that has failed still counts as failed after it is cancelled.
 LEASE_MANY = 5  # One command leases executions to many workers.
 OUTDATED_DEAD_LETTERS = 5  # A bulk replay skips a dead letter if its job key has had a newer job.
@@ -128,7 +129,10 @@ MISSED_DEADLINES_FAIL = 5  # An error step counts an upstream's missed start dea
 OVERLOAD_GRACE = 5  # Run timeouts and sessions are extended while nodes are behind.
 READ_BUDGETS = 5  # A command's budget counts the bytes of the large values that it reads.
 REUSED_IDS = 5  # The ids of profiles, names and schedules wrap around, instead of running out.
+SIZE_BUDGET = 5  # The oldest successes are evicted while the state exceeds its size budget.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
+REPACKING = 5  # Large results and errors lie apart from their execution blocks, and small blocks are merged.
+TIMELY_COMPACTION = 5  # The records of deleted executions leave the store by a deadline, whatever the backlog.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.
 
 

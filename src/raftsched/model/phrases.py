@@ -51,6 +51,13 @@ def rough_duration(length_ms: int) -> str:
     return format_duration(max(0, length_ms - length_ms % unit_ms))
 
 
+def rough_size(size_bytes: int) -> str:
+    """Returns "312 MiB" or "1.5 GiB"."""
+    power = min(max(1, (size_bytes.bit_length() - 1) // 10), 4)
+    amount = size_bytes / 1024**power
+    return f"{amount:,.{1 if amount < 10 else 0}f} {'KMGT'[power - 1]}iB"
+
+
 def caller_name(caller: audit_pb2.Caller) -> str:
     """Returns the caller's name, with "(stated)" if it is not authenticated; empty for an anonymous caller."""
     if caller.proof == audit_pb2.CALLER_PROOF_STATED:

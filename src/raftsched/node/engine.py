@@ -12,6 +12,7 @@ from dataclasses import replace
 from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.earlier.rounds import use_level
+from raftsched.dispatch.eviction_loop import EvictionLoop
 from raftsched.dispatch.fire_loop import FireLoop
 from raftsched.dispatch.leader_duties import LeaderDuties
 from raftsched.dispatch.lease_planner import leases_in
@@ -28,6 +29,7 @@ from raftsched.node.chores import Chores
 from raftsched.node.clock_rewind import ClockRewinder
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
+from raftsched.node.disk_forecast import DiskForecaster
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
@@ -191,6 +193,14 @@ class Engine:
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
+        self._forecaster = DiskForecaster(self.store, config.retention)
+        self._eviction = EvictionLoop(
+            self.machine,
+            self._submit_chore,
+            self.clock,
+            config.retention,
+            disk_bytes=lambda: self._notes.smallest_disk_bytes(self.replica.membership.voters),
+        )
         self._bulk_loop = BulkLoop(
             self.machine, self._submit_chore, self.clock, refusal_of_work=self.disk_watch.refusal
         )
@@ -200,6 +210,7 @@ class Engine:
             replica=self.replica,
             transport=environment.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
+            initial_budget=config.retention.initial_max_size,
         )
         self._alerts = AlertLoop(
             config,
@@ -266,8 +277,17 @@ class Engine:
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
             late_ms = late_ms if self.machine.level >= levels.OVERLOAD_GRACE else 0
             waits += self._bulk_loop.poll(now_s), self._duties.poll(self._live_nodes(now_s), late_ms)
+            waits.append(self._eviction.poll(now_s))
+            self._notes.budget = self._eviction.status
+        self._forecast_disk(now_s)
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
+
+    def _forecast_disk(self, now_s: float) -> None:
+        if (disk := self.disk_watch.reading) is None or self.health != cluster_pb2.NODE_HEALTH_SERVING:
+            return
+        if outlook := self._forecaster.poll(disk, self._notes.budget, now_ms=self.clock.wall_ms(), now_s=now_s):
+            self._notes.disks[self._config.node_id] = outlook
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
         """Proposes `command`, which costs `ops` operations to apply, and retries until it has a result or times out.
@@ -349,6 +369,7 @@ class Engine:
         self._pending.fail_all(NodeDraining())
         if commit:
             self.machine.commit()
+            self._forecaster.save()
         self._verifications.close()
         self.replica.destroy()
         self._log.close(saves_commit_index=self.replica.has_failed_entry)
@@ -419,6 +440,7 @@ class Engine:
         if self.replica.is_leader and self.replica.term != self._led_term:
             self._led_term = self.replica.term
             self._duties.lead(self._led_term)
+            self._eviction.lead()
         if leader is not None:
             self._leaderless_since_s = self.clock.monotonic()
         if leader != self._leader_seen:
@@ -447,6 +469,8 @@ class Engine:
             http_url=self._config.http.url if self.machine.level >= levels.PEER_HEALTH else "",
             health=self.health if self.machine.level >= levels.PEER_HEALTH else 0,
             low_space_bytes=self.disk_watch.low_space_bytes,
+            disk=self._notes.disks.get(self._config.node_id),
+            budget=self._notes.budget if self.replica.is_leader else None,
             ports=own_ports(self._config, credentials),
             secret_ids=credentials.secret_ids,
             worker_delay_ms=self.rounds.delay_ms(),
@@ -541,6 +565,7 @@ class Engine:
             clock=self._clock_rewinder.view(),
             is_cut_off=replica.has_joined and self._is_leaderless,
             dead_letter_quota=self._config.retention.dead_letter_quota,
+            budget=self._notes.budget,
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
             warnings=self._warnings(),

@@ -163,6 +163,9 @@ class PeerNotes:
         self._never_reported = _Note(now_s)
         # When this node last learned that a member, possibly itself, was overloaded.
         self._overloaded_s = float("-inf")
+        # Each member's latest disk forecast, and the latest leader's size budget. The engine adds this node's own.
+        self.disks: dict[int, report_pb2.DiskOutlook] = {}
+        self.budget = report_pb2.BudgetStatus()
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         ports = report.ports if report.HasField("ports") else None
@@ -176,8 +179,16 @@ class PeerNotes:
             report.is_overloaded,
             report.worker_slots,
         )
+        if report.HasField("disk"):
+            self.disks[node_id] = report.disk
+        if report.HasField("budget"):
+            self.budget = report.budget
         if report.is_overloaded:
             self._overloaded_s = now_s
+
+    def smallest_disk_bytes(self, members: Iterable[int]) -> int:
+        """Returns the size of the smallest disk that any of these members has reported, or 0."""
+        return min((self.disks[member].disk_bytes for member in members if member in self.disks), default=0)
 
     def note_own_load(self, worker_delay_ms: int, now_s: float, *, is_overloaded: bool) -> None:
         own = self._notes[self._node_id]
@@ -215,6 +226,7 @@ class PeerNotes:
                 is_voter=member.is_voter,
                 http_url=note.http_url,
                 health=note.health,
+                disk=self.disks.get(node_id),
                 is_silent=now_s - note.reported_s > SILENT_AFTER_S,
                 ports=own_ports if node_id == self._node_id else note.ports,
                 secret_ids=own_secret_ids if node_id == self._node_id else note.secret_ids,

@@ -17,6 +17,7 @@ from raftsched.dispatch.cluster_view import LevelView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.levels import Release
+from raftsched.model.retention import SizeBudget
 from raftsched.raft.ports import PeerTransport
 from raftsched.raft.replica import Replica
 from raftsched.state.machine import Machine
@@ -31,8 +32,17 @@ class Upgrade:
     """Tracks the members' releases against the level. Only the core thread uses it."""
 
     def __init__(
-        self, own: Release, *, machine: Machine, replica: Replica, transport: PeerTransport, alarm_after_s: float
+        self,
+        own: Release,
+        *,
+        machine: Machine,
+        replica: Replica,
+        transport: PeerTransport,
+        alarm_after_s: float,
+        initial_budget: SizeBudget | None,
     ) -> None:
+        """`initial_budget` goes into the first entry of a new cluster, so an existing cluster never gets it."""
+        self._initial_budget = initial_budget
         self._own = own
         self._machine = machine
         self._replica = replica
@@ -103,7 +113,7 @@ class Upgrade:
 
     def _first_commands(self) -> list[bytes]:
         common = self._common_level(one or self._announced.get(member) for member, one in self._releases().items())
-        return [_set_level(level + 1) for level in range(self._level, common)]
+        return [_set_level(level + 1, self._initial_budget) for level in range(self._level, common)]
 
     def _common_level(self, releases: Iterable[Release | None]) -> int:
         """Returns the highest level that all releases allow. An unknown or pinned one allows only the current level."""
@@ -137,6 +147,8 @@ class Upgrade:
         return f"node {member} has [upgrade] hold = true" if release.pins_level else ""
 
 
-def _set_level(level: int) -> bytes:
+def _set_level(level: int, budget: SizeBudget | None = None) -> bytes:
     set_level = command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level])
+    if budget is not None and level == levels.SIZE_BUDGET:
+        set_level.budget_bytes, set_level.budget_percent = budget
     return command_pb2.Command(set_level=set_level).SerializeToString()

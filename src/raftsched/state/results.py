@@ -247,6 +247,18 @@ class Reclaimed:
     lag_ms: int | None = None
 
 
+class Evicted(NamedTuple):
+    """The result of one slice of Evict. `removed` counts executions.
+
+    `is_exhausted` says that every execution of the minimum age has been examined at least once. `done` says that
+    another slice would remove nothing for now.
+    """
+
+    removed: int
+    is_exhausted: bool
+    done: bool
+
+
 class KeyClaimed(NamedTuple):
     """The result of claiming a dedup key, which a handler uses to avoid repeating a side effect.
 
@@ -360,6 +372,7 @@ Result = (
     | KeyClaimed
     | KeysChanged
     | Reclaimed
+    | Evicted
     | Acknowledged
     | VerificationStarted
     | LimitStored

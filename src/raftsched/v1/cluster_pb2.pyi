@@ -54,6 +54,8 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_NODE_OVERLOADED: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_DISK_FILLING: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_SIZE_BUDGET: _ClassVar[HealthProblemKind]
 
 class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -121,6 +123,8 @@ HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
 HEALTH_PROBLEM_KIND_NODE_OVERLOADED: HealthProblemKind
+HEALTH_PROBLEM_KIND_DISK_FILLING: HealthProblemKind
+HEALTH_PROBLEM_KIND_SIZE_BUDGET: HealthProblemKind
 ALARM_KIND_UNSPECIFIED: AlarmKind
 ALARM_KIND_CLOCK: AlarmKind
 ALARM_KIND_DEAD_LETTERS: AlarmKind
@@ -282,16 +286,52 @@ class GetHealthRequest(_message.Message):
     def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetHealthResponse(_message.Message):
-    __slots__ = ("verdict", "summary", "problems", "index")
+    __slots__ = ("verdict", "summary", "problems", "index", "storage")
     VERDICT_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_FIELD_NUMBER: _ClassVar[int]
     verdict: Verdict
     summary: str
     problems: _containers.RepeatedCompositeFieldContainer[HealthProblem]
     index: int
-    def __init__(self, verdict: _Optional[_Union[Verdict, str]] = ..., summary: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+    storage: Storage
+    def __init__(self, verdict: _Optional[_Union[Verdict, str]] = ..., summary: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., index: _Optional[int] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ...) -> None: ...
+
+class Storage(_message.Message):
+    __slots__ = ("summary", "budget_bytes", "evicted_until_time", "disks")
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    BUDGET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    EVICTED_UNTIL_TIME_FIELD_NUMBER: _ClassVar[int]
+    DISKS_FIELD_NUMBER: _ClassVar[int]
+    summary: str
+    budget_bytes: int
+    evicted_until_time: _timestamp_pb2.Timestamp
+    disks: _containers.RepeatedCompositeFieldContainer[DiskForecast]
+    def __init__(self, summary: _Optional[str] = ..., budget_bytes: _Optional[int] = ..., evicted_until_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskForecast, _Mapping]]] = ...) -> None: ...
+
+class DiskForecast(_message.Message):
+    __slots__ = ("node", "disk_bytes", "state_bytes", "room_bytes", "growth_bytes_per_day", "observed", "full_time", "fitting_max_age", "fitting_request_ids")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
+    GROWTH_BYTES_PER_DAY_FIELD_NUMBER: _ClassVar[int]
+    OBSERVED_FIELD_NUMBER: _ClassVar[int]
+    FULL_TIME_FIELD_NUMBER: _ClassVar[int]
+    FITTING_MAX_AGE_FIELD_NUMBER: _ClassVar[int]
+    FITTING_REQUEST_IDS_FIELD_NUMBER: _ClassVar[int]
+    node: int
+    disk_bytes: int
+    state_bytes: int
+    room_bytes: int
+    growth_bytes_per_day: int
+    observed: _duration_pb2.Duration
+    full_time: _timestamp_pb2.Timestamp
+    fitting_max_age: _duration_pb2.Duration
+    fitting_request_ids: _duration_pb2.Duration
+    def __init__(self, node: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., growth_bytes_per_day: _Optional[int] = ..., observed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., full_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., fitting_max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_request_ids: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
     __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error")

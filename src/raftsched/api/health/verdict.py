@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import dead_letter_problems, failing_problems
 from raftsched.api.health.nodes import node_problems
+from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
 from raftsched.api.ports import Core
 from raftsched.dispatch.cluster_view import ClusterView
@@ -73,7 +74,9 @@ class HealthChecker:
         recorded = [one for one in scan.alarms if one.kind != ALERT_KIND_GRANT_EXPIRING]
         expiring = len(scan.alarms) - len(recorded)
         problems += alerting.alarm_problems(known.node_id, alarms, recorded, reported=problems + scan.problems)
-        problems += scan.problems
+        with self._core.store.read() as view:
+            storage, storage_problems = assess_storage(known, view, now_ms)
+        problems += storage_problems + scan.problems
         if problems:
             verdict, summary = "UNHEALTHY", "The cluster needs attention."
         elif scan.is_partial:
@@ -90,7 +93,7 @@ class HealthChecker:
         if scan.warning:
             summary += f" {scan.warning}"
         return GetHealthResponse(
-            verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index
+            verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index, storage=storage
         )
 
     def _scan(self, now_ms: int) -> _Scan:

@@ -55,7 +55,7 @@ def load(vitals: Vitals) -> Iterator[Metric]:
 def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     yield histograms("log_fsync_seconds", "The duration of a synced write to the log.", [], {(): vitals.log_flushes})
     yield histograms("state_commit_seconds", "The duration of a synced commit of the state.", [], {(): store.commits})
-    free, room, reserve = vitals.disk or (None, None, None)
+    free, room, reserve, *_ = vitals.disk or (None, None, None)
     yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
     yield gauge(
         "disk_room_bytes",
@@ -66,6 +66,28 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
         "disk_reserve_bytes", "The free space below which the node counts as low on space: `disk_reserve`.", reserve
     )
     yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)
+
+
+def storage(vitals: Vitals) -> Iterator[Metric]:
+    """Yields the size budget and this node's disk forecast."""
+    view = vitals.view
+    own = next((peer.disk for peer in view.peers if peer.node_id == view.node_id), None)
+    yield gauge("state_bytes", "The size of the state, without its free pages.", own.state_bytes if own else None)
+    yield gauge("size_budget_bytes", "The size budget of the state; 0 if it has none.", view.budget.budget_bytes)
+    yield gauge("size_budget_unmet", "1 if the state stays larger than its size budget.", view.budget.is_unmet)
+    yield gauge("disk_filling", "1 if the forecast for the disk is a health problem.", own.is_urgent if own else None)
+    yield gauge(
+        "disk_full_in_seconds",
+        "The forecast time until the disk is down to its reserve. Absent if the state's growth ends before that.",
+        own.full_in_ms / 1000 if own and own.HasField("full_in_ms") else None,
+    )
+    ages_ms = {"max_age": own.fitting_age_ms, "request_ids": own.fitting_request_id_age_ms} if own else {}
+    yield gauges(
+        "fitting_retention_seconds",
+        "The value of a retention setting that would fit on the disk. Absent unless a change would help.",
+        ["setting"],
+        {(name,): age_ms / 1000 for name, age_ms in ages_ms.items() if age_ms},
+    )
 
 
 def setup(vitals: Vitals) -> Iterator[Metric]:

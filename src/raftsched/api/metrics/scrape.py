@@ -101,6 +101,7 @@ class Scrape:
         yield from node_families.consensus(self.vitals)
         yield from node_families.load(self.vitals)
         yield from node_families.disk(self.vitals, self.store)
+        yield from node_families.storage(self.vitals)
         yield from node_families.setup(self.vitals)
         yield from self.calls.collect(self.read)
         yield from PROCESS_COLLECTOR.collect()

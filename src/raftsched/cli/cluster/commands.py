@@ -88,6 +88,7 @@ def status(connection: Connection) -> None:
             "verdict": health.verdict,
             "summary": health.summary,
             "problems": to_json_value(health.problems),
+            "storage": to_json_value(health.storage),
         }
         print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in reports]})
     else:
@@ -234,6 +235,8 @@ def _health_facts(health: ClusterHealth) -> Iterator[tuple[str, str]]:
     yield "verdict", f"{health.verdict}: {health.summary}"
     for problem in health.problems:
         yield "PROBLEM", "\n".join(filter(None, _problem_lines(problem)))
+    if health.storage:
+        yield "storage", health.storage.summary.replace(". ", ".\n")
 
 
 def _problem_lines(problem: HealthProblem) -> Iterator[str]:

@@ -61,6 +61,16 @@ SETTINGS_WITHOUT_OPTION = {
     "retention.max_executions": SettingHelp(
         "How many finished executions each job without its own retention keeps; 0 means no limit.", "0"
     ),
+    "retention.max_size": SettingHelp(
+        'The size of the state above which the oldest successes are removed early: "20GiB", or "50%" of the smallest '
+        'disk; "0%" means no budget. Without this setting, the budget that the cluster was created with applies.'
+    ),
+    "retention.initial_max_size": SettingHelp(
+        "The size budget that a new cluster stores at its first start. It has no effect on an existing cluster."
+    ),
+    "retention.min_age": SettingHelp(
+        "How long the size budget spares a success, so that its caller can fetch the result.", '"1m"'
+    ),
     "retention.request_ids": SettingHelp('How long request ids are remembered; "0s" means forever.', '"7d"'),
     "retention.dead_letter_quota": SettingHelp(
         "Number of dead letters above which an alarm is raised; 0 turns the alarm off. The quota removes nothing.",

@@ -8,8 +8,10 @@ key` becomes "tls_key", and `session_ttl = "5s"` becomes "session_ttl_ms".
 """
 
 import os
+import re
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,7 +24,7 @@ from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_add
 from raftsched.client.sizes import parse_size
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
-from raftsched.model.retention import RetentionSettings
+from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
 from raftsched.node.config import BOOTSTRAP_WAIT_MS, DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
@@ -274,6 +276,18 @@ def _size(key: str, value: Any, directory: Path) -> dict[str, Any]:
     return {f"{key}_bytes": _with_key(key, parse_size, value)}
 
 
+def _budget(key: str, value: Any, _directory: Path) -> dict[str, Any]:
+    if (share := re.fullmatch(r"\s*([0-9]{1,2})\s*%\s*", str(value))) and int(share[1]) <= 90:
+        return {key: SizeBudget(percent=int(share[1]))}
+    with suppress(ValueError):
+        if (size_bytes := parse_size(str(value))) == 0 or 1 << 20 <= size_bytes < 1 << 60:
+            return {key: SizeBudget(size_bytes)}
+    raise ValueError(
+        f'{key} must be a size of at least 1 MiB, such as "20GiB", a share of the disk from "1%" to "90%", or "0%" for'
+        f" no budget; not {value!r}"
+    )
+
+
 def _choice(*choices: str) -> _Reader:
     def read(key: str, value: Any, _directory: Path) -> dict[str, Any]:
         word = normalize_keyword(str(value))
@@ -419,6 +433,9 @@ _TABLES: dict[str, dict[str, _Reader]] = {
     "retention": {
         "max_age": _duration,
         "max_executions": _integer,
+        "max_size": _budget,
+        "initial_max_size": _budget,
+        "min_age": _duration,
         "request_ids": _duration,
         "dead_letter_quota": _integer,
         "audit_age": _duration,

@@ -13,6 +13,7 @@ import re
 import secrets
 import shlex
 import tempfile
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +25,7 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.setup.addresses import NodeAddress
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
+from raftsched.model.retention import INITIAL_BUDGET_PERCENT
 from raftsched.saved_text import decode_text
 from raftsched.store.files.durable import make_directory, sync_directory
 
@@ -128,6 +130,7 @@ def _settings(number: int, nodes: Sequence[NodeAddress], cluster_id: str) -> str
     node = nodes[number - 1]
     shares_machine = sum(other.host == node.host for other in nodes) > 1
     data_dir = f"{_SERVICE_DATA_DIR}/node-{number}" if shares_machine else _SERVICE_DATA_DIR
+    most_on_one_disk = max(Counter("" if other.is_local else other.host for other in nodes).values())
     own = {"certificate": f"node-{number}.pem", "key": f"node-{number}.key"}
     general = {
         "node_id": number,
@@ -142,9 +145,11 @@ def _settings(number: int, nodes: Sequence[NodeAddress], cluster_id: str) -> str
         "tls": own | {"authority": "authority.pem", "require_client_certificate": False},
         "http": {"listen": node.listen(node.http_port)} | own,
         "auth": {"enforce": True, "initial_tokens_file": "initial-tokens.toml"},
+        "retention": {"initial_max_size": f"{INITIAL_BUDGET_PERCENT // most_on_one_disk}%"},
     }
     title = "# For `raftsched node --config node.toml`. Paths are relative to this file.\n"
-    return title + _toml_keys(general) + _toml_tables(tables)
+    hint = "# To change the size budget after the first start, set max_size.\n"
+    return title + _toml_keys(general) + _toml_tables(tables) + hint
 
 
 def _initial_tokens(plan: Plan, tokens: Mapping[str, str]) -> str:

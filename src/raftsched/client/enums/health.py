@@ -29,6 +29,8 @@ class HealthProblemKind(StrEnum):
     * ALERT: A rule has open alerts.
     * NODE_OVERLOADED: A member cannot keep up with its workers, so more workers would not help. It is still SERVING.
       Since 0.5.0.
+    * DISK_FILLING: A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
+    * SIZE_BUDGET: The state stays larger than its size budget. Since 0.5.0.
     """
 
     __module__ = "raftsched.client.health"
@@ -43,3 +45,5 @@ class HealthProblemKind(StrEnum):
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"
     NODE_OVERLOADED = "NODE_OVERLOADED"
+    DISK_FILLING = "DISK_FILLING"
+    SIZE_BUDGET = "SIZE_BUDGET"

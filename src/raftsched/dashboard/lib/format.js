@@ -35,3 +35,10 @@ export const listed = (items, word = "and") =>
 
 /** @template T @param {T[]} items @param {(item: T) => number} amount */
 export const sum = (items, amount) => items.reduce((total, item) => total + amount(item), 0);
+
+/** Returns "312 MiB" or "1.5 GiB". @param {number} bytes */
+export function size(bytes) {
+  const power = Math.min(Math.max(1, Math.floor(Math.log2(bytes) / 10)), 4);
+  const amount = bytes / 1024 ** power;
+  return `${amount.toFixed(amount && amount < 10 ? 1 : 0)} ${"KMGT"[power - 1]}iB`;
+}

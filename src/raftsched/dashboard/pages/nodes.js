@@ -5,6 +5,7 @@ import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural, sentence } from "../lib/format.js";
 import { protectionCard } from "../panels/protection.js";
+import { storageCard } from "../panels/storage.js";
 import { card, code, facts, heading, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { badge } from "../ui/status.js";
@@ -42,6 +43,7 @@ export function nodesPage() {
           ["Digest", ({ ownStatus }) => (ownStatus ? code(ownStatus.state_digest.slice(0, 12)) : NOTHING), "number"],
         ]),
       ),
+      !ownNamespace() && storageCard(),
       cluster.protection && protectionCard(cluster.protection),
       card(
         "Cluster",

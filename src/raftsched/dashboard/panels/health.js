@@ -20,6 +20,7 @@ const PAGES = {
   FAILING: "failures",
   DEAD_LETTERS: "failures",
   ALERT: "alerts",
+  SIZE_BUDGET: "nodes",
 };
 
 export function health() {
@@ -38,9 +39,11 @@ export function health() {
   // A member that runs an older release reports its health to the browser, but not to the node that computed the
   // verdict.
   const unhealthy = members().find(({ ownStatus }) => ownStatus && ownStatus.health !== "SERVING");
+  const { storage } = data;
+  const isNotable = storage?.evicted_until_time || storage?.disks.some(({ full_time }) => full_time);
   return unhealthy
     ? unknown(`Jobs are running normally, but check node ${unhealthy.id}.`)
-    : notice("good", "The cluster is healthy", data.summary);
+    : notice("good", "The cluster is healthy", isNotable ? prose(`${data.summary} ${storage?.summary}`) : data.summary);
 }
 
 /** @param {string} reason */

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded", "worker_slots")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports", "secret_ids", "worker_delay_ms", "is_overloaded", "worker_slots", "disk", "budget")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -21,6 +21,8 @@ class NodeReport(_message.Message):
     WORKER_DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     IS_OVERLOADED_FIELD_NUMBER: _ClassVar[int]
     WORKER_SLOTS_FIELD_NUMBER: _ClassVar[int]
+    DISK_FIELD_NUMBER: _ClassVar[int]
+    BUDGET_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -34,7 +36,9 @@ class NodeReport(_message.Message):
     worker_delay_ms: int
     is_overloaded: bool
     worker_slots: WorkerSlots
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ..., worker_slots: _Optional[_Union[WorkerSlots, _Mapping]] = ...) -> None: ...
+    disk: DiskOutlook
+    budget: BudgetStatus
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ..., secret_ids: _Optional[_Iterable[bytes]] = ..., worker_delay_ms: _Optional[int] = ..., is_overloaded: bool = ..., worker_slots: _Optional[_Union[WorkerSlots, _Mapping]] = ..., disk: _Optional[_Union[DiskOutlook, _Mapping]] = ..., budget: _Optional[_Union[BudgetStatus, _Mapping]] = ...) -> None: ...
 
 class WorkerSlots(_message.Message):
     __slots__ = ("most_free", "prefetching")
@@ -50,6 +54,42 @@ class WorkerSlots(_message.Message):
     most_free: _containers.ScalarMap[int, int]
     prefetching: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, most_free: _Optional[_Mapping[int, int]] = ..., prefetching: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class DiskOutlook(_message.Message):
+    __slots__ = ("disk_bytes", "state_bytes", "room_bytes", "bytes_per_day", "observed_ms", "full_in_ms", "fitting_age_ms", "fitting_request_id_age_ms", "is_urgent")
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
+    BYTES_PER_DAY_FIELD_NUMBER: _ClassVar[int]
+    OBSERVED_MS_FIELD_NUMBER: _ClassVar[int]
+    FULL_IN_MS_FIELD_NUMBER: _ClassVar[int]
+    FITTING_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    FITTING_REQUEST_ID_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_URGENT_FIELD_NUMBER: _ClassVar[int]
+    disk_bytes: int
+    state_bytes: int
+    room_bytes: int
+    bytes_per_day: int
+    observed_ms: int
+    full_in_ms: int
+    fitting_age_ms: int
+    fitting_request_id_age_ms: int
+    is_urgent: bool
+    def __init__(self, disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., bytes_per_day: _Optional[int] = ..., observed_ms: _Optional[int] = ..., full_in_ms: _Optional[int] = ..., fitting_age_ms: _Optional[int] = ..., fitting_request_id_age_ms: _Optional[int] = ..., is_urgent: bool = ...) -> None: ...
+
+class BudgetStatus(_message.Message):
+    __slots__ = ("budget_bytes", "is_unmet", "is_exhausted", "min_age_ms", "max_age_ms")
+    BUDGET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_UNMET_FIELD_NUMBER: _ClassVar[int]
+    IS_EXHAUSTED_FIELD_NUMBER: _ClassVar[int]
+    MIN_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    budget_bytes: int
+    is_unmet: bool
+    is_exhausted: bool
+    min_age_ms: int
+    max_age_ms: int
+    def __init__(self, budget_bytes: _Optional[int] = ..., is_unmet: bool = ..., is_exhausted: bool = ..., min_age_ms: _Optional[int] = ..., max_age_ms: _Optional[int] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")

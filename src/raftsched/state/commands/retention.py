@@ -49,9 +49,9 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
-        before = _count_ever_removed(context)
+        before = count_ever_removed(context)
         removed += _Slice(context, defaults, limit).run()
-        _request_sweep(context, before)
+        request_sweep(context, before)
     # Removed jobs leave work in the dependency queue, which may add checks for their downstreams.
     has_more = is_due(context, command, context.now_ms) or (removed > 0 and not context.graph.is_empty)
     due_ms, _ = _first_check(context, defaults.age_ms, context.now_ms) or (context.now_ms, b"")
@@ -103,14 +103,14 @@ def _remove_full_buckets(context: ApplyContext, limit: int) -> int:
     return len(slots)
 
 
-def _count_ever_removed(context: ApplyContext) -> int:
+def count_ever_removed(context: ApplyContext) -> int:
     """Returns how many jobs and executions the cluster has removed in its life."""
     return count_removed(context.writer) + context.state.jobs - job_table.count(context.writer)
 
 
-def _request_sweep(context: ApplyContext, removed_before: int) -> None:
+def request_sweep(context: ApplyContext, removed_before: int) -> None:
     """Requests a sweep once in every `period` removals. That number grows with the store; see SWEEP_EVERY."""
-    removed = _count_ever_removed(context)
+    removed = count_ever_removed(context)
     stored = context.state.jobs + context.state.executions - removed
     # The period is a power of two, so that its multiples stay in place while the store's size varies.
     period = 1 if stored <= SWEPT_AT_ONCE else 1 << (stored // SWEEP_EVERY).bit_length()

@@ -40,6 +40,7 @@ class Commands(NamedTuple):
 UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
     levels.LEVEL_4: {
         "lease_many": None,
+        "evict": None,
         "create_many": None,
         "declare_tasks": None,
         "amend_journal": None,

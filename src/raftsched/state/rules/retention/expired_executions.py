@@ -1,10 +1,6 @@
 """Examines executions for Reclaim: removes those that can go, and puts the others back into the expiry index.
 
-A job's executions form a linked list from newest to oldest. A search for unfinished executions follows that list up to
-the first missing one, so an execution may go only if all older ones are terminal. It is enough to look at the
-*predecessor*, the job's next older execution. The predecessor must be gone, or be flagged as STEPPED_OVER: it has
-passed this test itself, but is still needed, for example as a dead letter. Otherwise the execution waits for its
-predecessor.
+An execution that is blocked by its job's next older execution (ordered_removal.py) waits for that one.
 """
 
 from collections import defaultdict
@@ -15,17 +11,15 @@ from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies.result_readers import ResultReaders
-from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention import kept_children
-from raftsched.state.rules.retention.ages import Defaults, end_ms, is_closed
+from raftsched.state.rules.retention.ages import Defaults, end_ms
 from raftsched.state.rules.retention.max_executions import cutoff_for
-from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
+from raftsched.state.rules.retention.ordered_removal import OrderedRemoval, takes_job
 from raftsched.store import keys, rows
 from raftsched.store.executions.replays import is_finished
-from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check, Timing, waiters_of
+from raftsched.store.records.expiry_rows import Awaited, Check, Timing, waiters_of
 
 
 def examine(context: ApplyContext, defaults: Defaults, found: Iterable[tuple[bytes, bytes]], limit: int) -> int:
@@ -40,19 +34,11 @@ class _Examination:
     ) -> None:
         self._context, self._defaults, self._limit = context, defaults, len(execution_rows) + limit
         self._rows = execution_rows
-        # The keys in `_rows` that have yet to be examined. They form a heap because `Gaps`, which links a job's history
-        # across removed executions, must get the ids in ascending order.
+        # The keys in `_rows` that have yet to be examined. They form a heap because `_removal` needs ascending ids.
         self._heap = sorted(execution_rows)
-        packed_jobs = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows.values()])
-        self._jobs = dict(job_table.get_many(context.writer, packed_jobs))
-        # The jobs that had OLDER waiters, and those that had STEPPED_OVER flags, before this examination. Only for
-        # these jobs does removing an execution have to clean up such rows.
-        jobs = [*map(keys.unpack_id, packed_jobs)]
-        self._with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, jobs)
-        self._with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, jobs)
-        self._keepers = kept_children.keepers(context, sorted(jobs))
-        self._gaps, self._readers = Gaps(context), ResultReaders(context, 2 * limit)
-        self._gone: dict[bytes, bytes] = {}
+        self._removal = OrderedRemoval(context, execution_rows.values())
+        self._keepers = kept_children.keepers(context, sorted(self._removal.job_ids))
+        self._readers = ResultReaders(context, 2 * limit)
         # The new checks as (time, execution), by timing and second. Those of one second share a row.
         self._later: defaultdict[tuple[Timing, int], list[tuple[int, int]]] = defaultdict(list)
 
@@ -62,16 +48,13 @@ class _Examination:
                 break
             execution_key = heappop(self._heap)
             execution_row = self._rows[execution_key]
-            # If the job is missing, it was deleted, and delete.py removes its history.
-            if (job_row := self._jobs.get(execution_row[rows.EXECUTION_JOB])) is not None:
+            if (job_row := self._removal.jobs.get(execution_row[rows.EXECUTION_JOB])) is not None:
                 self._examine(execution_key, execution_row, job_row)
         expiry.check_now(self._context, Check.EXECUTIONS, sorted(map(keys.unpack_id, self._heap)))
         for (timing, _), checks in self._later.items():
             times_ms, executions = zip(*checks, strict=True)
             expiry.add_check(self._context, timing, min(times_ms), Check.EXECUTIONS, executions)
-        if self._gone:
-            self._remove()
-        return len(self._gone)
+        return self._removal.finish()
 
     def _examine(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> None:
         context, execution = self._context, keys.unpack_id(execution_key)
@@ -84,17 +67,14 @@ class _Examination:
         if family := self._keepers.get(job):
             expiry.add_waiter(context, Awaited.PARENT, family.job, family.id, execution)
             return
-        if previous != keys.NO_EXECUTION and self._blocks(job, previous):
+        if self._removal.is_blocked(job, execution_row):
             expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(previous), execution)
             return
         if self._awaits_release(job, execution_key, execution_row, job_row):
-            context.writer.put(context.tables.expiry, _flag(job, execution), b"")
+            self._removal.step_over(job, execution_key)
         else:
-            self._gone[execution_key] = execution_row
-            self._gaps.remove(execution_key, execution_row)
-            if job in self._with_flags:
-                context.writer.delete(context.tables.expiry, _flag(job, execution))
-        if job in self._with_waiters:
+            self._removal.remove(job, execution_key, execution_row)
+        if job in self._removal.jobs_with_waiters:
             self._take_waiters(job, execution)
 
     def _awaits_expiry(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
@@ -109,12 +89,6 @@ class _Examination:
             return False
         self._check_later(*expiry.at_age(profile.retention_age_ms, since_ms), execution)
         return True
-
-    def _blocks(self, job: int, previous: bytes) -> bool:
-        context = self._context
-        if previous in self._gone or context.executions.get(previous) is None:
-            return False
-        return context.writer.get(context.tables.expiry, _flag(job, keys.unpack_id(previous))) is None
 
     def _awaits_release(self, job: int, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
         """Whether this expired execution is still needed. If so, adds a waiter or a later check for it.
@@ -133,13 +107,13 @@ class _Examination:
             if not obstacle.runs:
                 self._check_later(Timing.AT, context.now_ms + obstacle.retry_ms, execution)
             return True
-        if execution_row[rows.EXECUTION_PREVIOUS] == keys.NO_EXECUTION or not _takes_job(execution_key, job_row):
+        if not takes_job(execution_key, job_row):
             return False
         # The job must exist as long as any of its executions does.
-        older = self._gaps.survivor_before(execution_row)
+        older = self._removal.survivor_before(execution_row)
         if older == keys.NO_EXECUTION:
             return False
-        if older in self._gone or context.executions.get(older) is None:
+        if self._removal.is_gone(older):
             self._check_later(Timing.NOW, context.now_ms, execution)
         else:
             expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(older), execution)
@@ -165,26 +139,3 @@ class _Examination:
             if waiter not in self._rows and (execution_row := self._context.executions.get(waiter)) is not None:
                 self._rows[waiter] = execution_row
                 heappush(self._heap, waiter)
-
-    def _remove(self) -> None:
-        context, gone = self._context, self._gone
-        self._gaps.write()
-        remove_executions(context, list(gone), list(gone.values()), sweeps=False)
-        closed, to_check = {}, set()
-        for execution_key, execution_row in gone.items():
-            job_row = self._jobs[packed_job := execution_row[rows.EXECUTION_JOB]]
-            if _takes_job(execution_key, job_row):
-                closed[packed_job] = job_row
-            elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
-                to_check.add(keys.unpack_id(packed_job))
-        remove_closed_jobs(context, closed, gone, sweeps=False)
-        expiry.check_now(context, Check.JOBS, sorted(to_check))
-
-
-def _takes_job(execution_key: bytes, job_row: bytes) -> bool:
-    """Whether the job is removed together with this execution."""
-    return job_row[rows.JOB_LAST_EXECUTION] == execution_key and is_closed(job_row)
-
-
-def _flag(job: int, execution: int) -> bytes:
-    return WAITER_KEY.pack(Awaited.STEPPED_OVER, job, execution, execution)

@@ -1,0 +1,166 @@
+"""Forecasts when a disk will be full, from samples of the state's size. node/disk_forecast.py takes the samples.
+
+Growth counts only if it shows in each of three consecutive periods, so a single import is no trend. Several lengths of
+period are tried, to see a sudden flood as well as a nightly batch. Each part of the state is projected separately,
+because its growth ends when its retention sets in.
+"""
+
+import math
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from itertools import pairwise
+from typing import NamedTuple
+
+from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
+
+_PERIODS = 3
+_PERIOD_LENGTHS_MS = (7 * DAY_MS, DAY_MS, HOUR_MS, 5 * MINUTE_MS, 20 * SECOND_MS)
+# A forecast is *urgent* if it lies at most NOTICE_MS ahead, and at most _REACH times as far as the growth was observed.
+NOTICE_MS, _REACH = 14 * DAY_MS, 16
+# Nothing is forecast beyond this time.
+_HORIZON_MS = 365 * DAY_MS
+# A suggested retention uses this fraction of the room.
+_MARGIN = 0.8
+
+
+class Part(IntEnum):
+    """The parts of the state that have a retention of their own. JOBS includes executions."""
+
+    JOBS = 0
+    REQUEST_IDS = 1
+    DEDUP_KEYS = 2
+    AUDIT = 3
+
+
+class Sample(NamedTuple):
+    """The bytes of each Part at one time."""
+
+    time_ms: int
+    sizes: tuple[int, ...]
+
+
+class Bound(NamedTuple):
+    """What ends a part's growth: its retention age (0 for none), or a size."""
+
+    age_ms: int
+    most_bytes: float = math.inf
+
+
+class Forecast(NamedTuple):
+    bytes_per_day: int = 0
+    # The time over which that growth was measured; 0 if there are too few samples.
+    observed_ms: int = 0
+    # None if the growth ends before the disk is full.
+    full_in_ms: int | None = None
+    # The retention ages of executions and of request ids that would fit together; 0 where a change would not help.
+    fitting_age_ms: int = 0
+    fitting_request_id_age_ms: int = 0
+
+    @property
+    def is_urgent(self) -> bool:
+        return self.full_in_ms is not None and self.full_in_ms <= min(NOTICE_MS, _REACH * self.observed_ms)
+
+
+class _Trend(NamedTuple):
+    """A part grows by `rate` bytes a millisecond, until it has gained another `left` bytes.
+
+    `lasted_ms` is the age of the oldest data of this growth; None if that data has outlived its retention.
+    """
+
+    rate: float = 0.0
+    left: float = 0.0
+    lasted_ms: float | None = None
+
+    def age_for(self, room: float) -> int:
+        """Returns the retention age at which the part gains only `room`; 0 if none does, or if it gains less anyway."""
+        if self.lasted_ms is None or not 0 < room < self.left:
+            return 0
+        return max(SECOND_MS, int(self.lasted_ms + room / self.rate))
+
+
+def with_sample(samples: Sequence[Sample], new: Sample) -> list[Sample]:
+    """Appends a sample, and thins the others out, so that a gap is up to an eighth of its age. A year takes about 200.
+
+    Samples that a clock correction has left in the future are dropped.
+    """
+    kept: list[Sample] = []
+    for sample in (*(one for one in samples if one.time_ms < new.time_ms), new):
+        if len(kept) > 1 and 8 * (sample.time_ms - kept[-2].time_ms) <= new.time_ms - sample.time_ms:
+            kept.pop()
+        kept.append(sample)
+    return kept
+
+
+def forecast(samples: Sequence[Sample], bounds: Mapping[Part, Bound], room: int, *, evicts: bool) -> Forecast:
+    """Returns the soonest urgent forecast, or else the one from the longest observation of growth.
+
+    `room` is the bytes that the state may still gain. With `evicts`, a size budget makes JOBS yield to the other parts.
+    """
+    found = []
+    for period_ms in _PERIOD_LENGTHS_MS if samples else ():
+        ends = [samples[-1]]
+        while len(ends) <= _PERIODS and (earlier := _latest_until(samples, ends[0].time_ms - period_ms)):
+            ends.insert(0, earlier)
+        if len(ends) > _PERIODS:
+            trends = {part: _trend(samples, ends, part, bound) for part, bound in bounds.items()}
+            seen = Forecast(int(sum(one.rate for one in trends.values()) * DAY_MS), _PERIODS * period_ms)
+            if evicts:
+                trends[Part.JOBS] = _Trend()
+            found.append(_project(seen, trends, room + evicts * samples[-1].sizes[Part.JOBS]))
+    if urgent := [one for one in found if one.is_urgent]:
+        return min(urgent, key=lambda one: one.full_in_ms or 0)
+    return max(found, key=lambda one: (one.bytes_per_day > 0, one.observed_ms), default=Forecast())
+
+
+def _latest_until(samples: Sequence[Sample], time_ms: int) -> Sample | None:
+    count = bisect_right(samples, time_ms, key=lambda one: one.time_ms)
+    return samples[count - 1] if count else None
+
+
+def _rate(first: Sample, last: Sample, part: Part) -> float:
+    return (last.sizes[part] - first.sizes[part]) / (last.time_ms - first.time_ms)
+
+
+def _trend(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, bound: Bound) -> _Trend:
+    """`ends` are the samples that delimit the periods."""
+    now = ends[-1]
+    rate = min(_rate(ends[0], now, part), 2 * min(_rate(*period, part) for period in pairwise(ends)))
+    if rate <= 0:
+        return _Trend()
+    left = max(0, bound.most_bytes - now.sizes[part])
+    if bound.age_ms and _outlives(samples, ends, part, bound.age_ms, rate):
+        return _Trend(rate, left)
+    since = (_latest_until(samples, now.time_ms - bound.age_ms) if bound.age_ms else None) or samples[0]
+    lasted_ms = min(max(_rate(since, now, part) / rate, 0), 1) * (now.time_ms - since.time_ms)
+    return _Trend(rate, min(left, rate * max(0, bound.age_ms - lasted_ms)) if bound.age_ms else left, lasted_ms)
+
+
+def _outlives(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, age_ms: int, rate: float) -> bool:
+    """Whether the growth had begun a whole retention age before the latest period, so that retention cannot end it.
+
+    Dead letters and a backlog grow like that.
+    """
+    last = _latest_until(samples, ends[-2].time_ms - age_ms)
+    first = last and _latest_until(samples, last.time_ms - (ends[-1].time_ms - ends[-2].time_ms))
+    if first is None or last is None:
+        return False
+    return min(_rate(first, last, part), _rate(last, ends[-1], part)) >= rate / 2
+
+
+def _project(seen: Forecast, trends: Mapping[Part, _Trend], room: int) -> Forecast:
+    def gain(in_ms: int) -> float:
+        return sum(min(one.rate * in_ms, one.left) for one in trends.values())
+
+    if gain(_HORIZON_MS) <= room:
+        return seen
+    jobs, request_ids = trends[Part.JOBS], trends[Part.REQUEST_IDS]
+    others = (trends[Part.DEDUP_KEYS], trends[Part.AUDIT])
+    shared = room * _MARGIN - sum(min(one.rate * _HORIZON_MS, one.left) for one in others)
+    # Request ids prevent duplicate jobs, so they are shortened only if they need more than half of the room.
+    for_request_ids = min(request_ids.left, max(shared / 2, shared - jobs.left))
+    return seen._replace(
+        full_in_ms=bisect_right(range(_HORIZON_MS), room, key=gain),
+        fitting_age_ms=jobs.age_for(shared - for_request_ids),
+        fitting_request_id_age_ms=request_ids.age_for(for_request_ids),
+    )

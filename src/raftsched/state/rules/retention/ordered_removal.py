@@ -1,0 +1,89 @@
+"""Removes executions from their jobs' histories, in an order that keeps those searchable. From level 4 on.
+
+A job's executions form a linked list from newest to oldest. A search for unfinished executions follows that list up to
+the first missing one, so an execution may go only if all older ones are terminal. It is enough to look at the
+*predecessor*, the job's next older execution. The predecessor must be gone, or be flagged as STEPPED_OVER: it has
+passed this test itself, but is still needed, for example as a dead letter.
+"""
+
+from collections.abc import Iterable
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
+from raftsched.state.rules.executions.gaps import Gaps
+from raftsched.state.rules.retention.ages import is_closed
+from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
+from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
+from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check
+
+
+class OrderedRemoval:
+    """Collects executions of the jobs of `execution_rows`, in ascending order of id, and removes them as one batch."""
+
+    def __init__(self, context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
+        self._context = context
+        packed_jobs = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows])
+        self.job_ids = [*map(keys.unpack_id, packed_jobs)]
+        # The jobs' rows. If one is missing, the job was deleted, and delete.py removes its history.
+        self.jobs = dict(job_table.get_many(context.writer, packed_jobs))
+        # The jobs that had OLDER waiters, and those that had STEPPED_OVER flags, at the start. Only for these jobs does
+        # removing an execution have to clean up such rows. The caller wakes the waiters.
+        self.jobs_with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, self.job_ids)
+        self._jobs_with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, self.job_ids)
+        self._gaps = Gaps(context)
+        self._gone: dict[bytes, bytes] = {}
+
+    def is_gone(self, execution_key: bytes) -> bool:
+        return execution_key in self._gone or self._context.executions.get(execution_key) is None
+
+    def is_stepped_over(self, job: int, execution_key: bytes) -> bool:
+        return self._context.writer.get(self._context.tables.expiry, _flag(job, execution_key)) is not None
+
+    def is_blocked(self, job: int, execution_row: bytes) -> bool:
+        """Whether the execution must stay because of its predecessor."""
+        previous = execution_row[rows.EXECUTION_PREVIOUS]
+        return previous != keys.NO_EXECUTION and not self.is_gone(previous) and not self.is_stepped_over(job, previous)
+
+    def survivor_before(self, execution_row: bytes) -> bytes:
+        """See `Gaps.survivor_before`."""
+        is_first = execution_row[rows.EXECUTION_PREVIOUS] == keys.NO_EXECUTION
+        return keys.NO_EXECUTION if is_first else self._gaps.survivor_before(execution_row)
+
+    def step_over(self, job: int, execution_key: bytes) -> None:
+        """Flags a terminal execution that is not blocked, but stays."""
+        self._context.writer.put(self._context.tables.expiry, _flag(job, execution_key), b"")
+
+    def remove(self, job: int, execution_key: bytes, execution_row: bytes) -> None:
+        self._gone[execution_key] = execution_row
+        self._gaps.remove(execution_key, execution_row)
+        if job in self._jobs_with_flags:
+            self._context.writer.delete(self._context.tables.expiry, _flag(job, execution_key))
+
+    def finish(self) -> int:
+        """Deletes the collected executions, and the jobs that go with them. Returns the number of executions."""
+        context, gone = self._context, self._gone
+        if not gone:
+            return 0
+        self._gaps.write()
+        remove_executions(context, list(gone), list(gone.values()), sweeps=False)
+        closed, to_check = {}, set()
+        for execution_key, execution_row in gone.items():
+            job_row = self.jobs[packed_job := execution_row[rows.EXECUTION_JOB]]
+            if takes_job(execution_key, job_row):
+                closed[packed_job] = job_row
+            elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+                to_check.add(keys.unpack_id(packed_job))
+        remove_closed_jobs(context, closed, gone, sweeps=False)
+        expiry.check_now(context, Check.JOBS, sorted(to_check))
+        return len(gone)
+
+
+def takes_job(execution_key: bytes, job_row: bytes) -> bool:
+    """Whether the job is removed together with this execution."""
+    return job_row[rows.JOB_LAST_EXECUTION] == execution_key and is_closed(job_row)
+
+
+def _flag(job: int, execution_key: bytes) -> bytes:
+    execution = keys.unpack_id(execution_key)
+    return WAITER_KEY.pack(Awaited.STEPPED_OVER, job, execution, execution)

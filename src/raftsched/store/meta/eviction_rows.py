@@ -1,0 +1,42 @@
+"""The rows in the table `meta` that belong to the size budget. They exist from level 5 on."""
+
+import struct
+from typing import NamedTuple
+
+from raftsched.model.retention import SizeBudget
+from raftsched.store.environment import Reader
+from raftsched.store.writer import Writer
+
+# The budget that the cluster was created with: size_bytes u64, percent u64. Absent if it had none.
+_INITIAL_BUDGET, _BUDGET = b"initial_budget", struct.Struct(">QQ")
+# An EvictionRow. Absent before the first Evict.
+_EVICTION, _ROW = b"eviction", struct.Struct(">QQQ")
+
+
+class EvictionRow(NamedTuple):
+    """The progress of eviction, which only Evict changes. Invariant: `revisit` <= `front`."""
+
+    # The oldest execution that eviction has never examined.
+    front: int = 0
+    # The position of the repeated pass over the executions before `front`, which had to stay when they were examined.
+    revisit: int = 0
+    # The latest firing time of any evicted execution; 0 if there is none.
+    evicted_until_ms: int = 0
+
+
+def progress(reader: Reader) -> EvictionRow:
+    value = reader.get(reader.tables.meta, _EVICTION)
+    return EvictionRow(*_ROW.unpack(value)) if value else EvictionRow()
+
+
+def put_progress(writer: Writer, row: EvictionRow) -> None:
+    writer.put(writer.tables.meta, _EVICTION, _ROW.pack(*row))
+
+
+def initial_budget(reader: Reader) -> SizeBudget:
+    value = reader.get(reader.tables.meta, _INITIAL_BUDGET)
+    return SizeBudget(*_BUDGET.unpack(value)) if value else SizeBudget()
+
+
+def put_initial_budget(writer: Writer, budget: SizeBudget) -> None:
+    writer.put(writer.tables.meta, _INITIAL_BUDGET, _BUDGET.pack(*budget))

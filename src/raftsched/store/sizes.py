@@ -1,0 +1,21 @@
+"""Measures the parts of the state. LMDB's page counts differ between nodes, so no command may decide by them."""
+
+from raftsched.model.growth import Part
+from raftsched.store.environment import Table, View
+
+
+def table_bytes(view: View, *tables: Table) -> int:
+    found = map(view.txn.stat, tables)
+    return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in found)
+
+
+def part_bytes(view: View) -> dict[Part, int]:
+    """Returns the size of each part, in order. The change feed and the queues' history are bounded, and in no part."""
+    tables = view.tables
+    others = {
+        Part.REQUEST_IDS: table_bytes(view, tables.idempotency),
+        Part.DEDUP_KEYS: table_bytes(view, tables.dedup),
+        Part.AUDIT: table_bytes(view, tables.audit, tables.audit_creates, tables.audit_links),
+    }
+    rest = view.used_bytes - sum(others.values()) - table_bytes(view, tables.feed, tables.queue_history)
+    return {Part.JOBS: rest} | others
