@@ -1225,7 +1225,9 @@ type JournalEntry struct {
 	// The signal that has ended the wait.
 	Signal string `protobuf:"bytes,21,opt,name=signal,proto3" json:"signal,omitempty"`
 	// For a FAILED wait: the numbers of the spawns with failed children that no earlier wait has reported.
-	FailedSpawns  []uint32 `protobuf:"varint,22,rep,packed,name=failed_spawns,json=failedSpawns,proto3" json:"failed_spawns,omitempty"`
+	FailedSpawns []uint32 `protobuf:"varint,22,rep,packed,name=failed_spawns,json=failedSpawns,proto3" json:"failed_spawns,omitempty"`
+	// The step was called by another step's function or by a spawn's list of jobs, so later runs may skip it.
+	Nested        bool `protobuf:"varint,23,opt,name=nested,proto3" json:"nested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1414,6 +1416,13 @@ func (x *JournalEntry) GetFailedSpawns() []uint32 {
 	return nil
 }
 
+func (x *JournalEntry) GetNested() bool {
+	if x != nil {
+		return x.Nested
+	}
+	return false
+}
+
 type StepError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 4 KiB.
@@ -1488,7 +1497,9 @@ type StepCall struct {
 	// In a completion: the step has raised this error.
 	Error *StepError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// With `error`: the step has returned, and the error says why its result cannot be stored.
-	ResultLost    bool `protobuf:"varint,5,opt,name=result_lost,json=resultLost,proto3" json:"result_lost,omitempty"`
+	ResultLost bool `protobuf:"varint,5,opt,name=result_lost,json=resultLost,proto3" json:"result_lost,omitempty"`
+	// See JournalEntry.nested. Only a claim needs it.
+	Nested        bool `protobuf:"varint,6,opt,name=nested,proto3" json:"nested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1554,6 +1565,13 @@ func (x *StepCall) GetError() *StepError {
 func (x *StepCall) GetResultLost() bool {
 	if x != nil {
 		return x.ResultLost
+	}
+	return false
+}
+
+func (x *StepCall) GetNested() bool {
+	if x != nil {
+		return x.Nested
 	}
 	return false
 }
@@ -1727,8 +1745,10 @@ type AmendJournalRequest struct {
 	// 1,000 of each. They lose JournalEntry.handled.
 	UnhandledSteps  []string `protobuf:"bytes,5,rep,name=unhandled_steps,json=unhandledSteps,proto3" json:"unhandled_steps,omitempty"`
 	UnhandledSpawns []uint32 `protobuf:"varint,6,rep,packed,name=unhandled_spawns,json=unhandledSpawns,proto3" json:"unhandled_spawns,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// For `patch`: a step or spawn of the run is in progress.
+	Concurrent    bool `protobuf:"varint,7,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AmendJournalRequest) Reset() {
@@ -1801,6 +1821,13 @@ func (x *AmendJournalRequest) GetUnhandledSpawns() []uint32 {
 		return x.UnhandledSpawns
 	}
 	return nil
+}
+
+func (x *AmendJournalRequest) GetConcurrent() bool {
+	if x != nil {
+		return x.Concurrent
+	}
+	return false
 }
 
 type AmendJournalResponse struct {
@@ -1947,7 +1974,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xdb\x06\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xf3\x06\n" +
 	"\fJournalEntry\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x122\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1e.raftsched.v1.JournalEntryTypeR\x04type\x12\x12\n" +
@@ -1975,12 +2002,13 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\asignals\x18\x13 \x03(\tR\asignals\x126\n" +
 	"\bdeadline\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12\x16\n" +
 	"\x06signal\x18\x15 \x01(\tR\x06signal\x12#\n" +
-	"\rfailed_spawns\x18\x16 \x03(\rR\ffailedSpawns\"`\n" +
+	"\rfailed_spawns\x18\x16 \x03(\rR\ffailedSpawns\x12\x16\n" +
+	"\x06nested\x18\x17 \x01(\bR\x06nested\"`\n" +
 	"\tStepError\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
 	"errorClass\x12\x18\n" +
-	"\adetails\x18\x03 \x01(\fR\adetails\"\xb5\x01\n" +
+	"\adetails\x18\x03 \x01(\fR\adetails\"\xcd\x01\n" +
 	"\bStepCall\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x16\n" +
 	"\x06repeat\x18\x02 \x01(\rR\x06repeat\x12\x1e\n" +
@@ -1989,7 +2017,8 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"concurrent\x12-\n" +
 	"\x05error\x18\x04 \x01(\v2\x17.raftsched.v1.StepErrorR\x05error\x12\x1f\n" +
 	"\vresult_lost\x18\x05 \x01(\bR\n" +
-	"resultLost\"\xcd\x01\n" +
+	"resultLost\x12\x16\n" +
+	"\x06nested\x18\x06 \x01(\bR\x06nested\"\xcd\x01\n" +
 	"\x11GetJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1b\n" +
@@ -2002,14 +2031,17 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x1a.raftsched.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +
 	"\asummary\x18\x03 \x01(\v2\x1c.raftsched.v1.JournalSummaryR\asummary\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xf2\x01\n" +
 	"\x13AmendJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
 	"\x05patch\x18\x03 \x01(\tR\x05patch\x12\x18\n" +
 	"\awarning\x18\x04 \x01(\tR\awarning\x12'\n" +
 	"\x0funhandled_steps\x18\x05 \x03(\tR\x0eunhandledSteps\x12)\n" +
-	"\x10unhandled_spawns\x18\x06 \x03(\rR\x0funhandledSpawns\"F\n" +
+	"\x10unhandled_spawns\x18\x06 \x03(\rR\x0funhandledSpawns\x12\x1e\n" +
+	"\n" +
+	"concurrent\x18\a \x01(\bR\n" +
+	"concurrent\"F\n" +
 	"\x14AmendJournalResponse\x12\x18\n" +
 	"\apatched\x18\x01 \x01(\bR\apatched\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index*\x97\x01\n" +

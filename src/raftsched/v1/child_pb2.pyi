@@ -232,7 +232,7 @@ class SignalJobResponse(_message.Message):
     def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns")
+    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -255,6 +255,7 @@ class JournalEntry(_message.Message):
     DEADLINE_FIELD_NUMBER: _ClassVar[int]
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     FAILED_SPAWNS_FIELD_NUMBER: _ClassVar[int]
+    NESTED_FIELD_NUMBER: _ClassVar[int]
     position: int
     type: JournalEntryType
     name: str
@@ -277,7 +278,8 @@ class JournalEntry(_message.Message):
     deadline: _timestamp_pb2.Timestamp
     signal: str
     failed_spawns: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ...) -> None: ...
+    nested: bool
+    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ...) -> None: ...
 
 class StepError(_message.Message):
     __slots__ = ("message", "error_class", "details")
@@ -290,18 +292,20 @@ class StepError(_message.Message):
     def __init__(self, message: _Optional[str] = ..., error_class: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class StepCall(_message.Message):
-    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost")
+    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost", "nested")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     REPEAT_FIELD_NUMBER: _ClassVar[int]
     CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     RESULT_LOST_FIELD_NUMBER: _ClassVar[int]
+    NESTED_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     repeat: int
     concurrent: bool
     error: StepError
     result_lost: bool
-    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ...) -> None: ...
+    nested: bool
+    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ...) -> None: ...
 
 class GetJournalRequest(_message.Message):
     __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start")
@@ -332,20 +336,22 @@ class GetJournalResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., summary: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class AmendJournalRequest(_message.Message):
-    __slots__ = ("execution_id", "token", "patch", "warning", "unhandled_steps", "unhandled_spawns")
+    __slots__ = ("execution_id", "token", "patch", "warning", "unhandled_steps", "unhandled_spawns", "concurrent")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     PATCH_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     UNHANDLED_STEPS_FIELD_NUMBER: _ClassVar[int]
     UNHANDLED_SPAWNS_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     patch: str
     warning: str
     unhandled_steps: _containers.RepeatedScalarFieldContainer[str]
     unhandled_spawns: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., patch: _Optional[str] = ..., warning: _Optional[str] = ..., unhandled_steps: _Optional[_Iterable[str]] = ..., unhandled_spawns: _Optional[_Iterable[int]] = ...) -> None: ...
+    concurrent: bool
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., patch: _Optional[str] = ..., warning: _Optional[str] = ..., unhandled_steps: _Optional[_Iterable[str]] = ..., unhandled_spawns: _Optional[_Iterable[int]] = ..., concurrent: bool = ...) -> None: ...
 
 class AmendJournalResponse(_message.Message):
     __slots__ = ("patched", "index")

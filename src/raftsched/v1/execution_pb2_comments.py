@@ -122,7 +122,7 @@ COMMENTS = {
     'raftsched.v1.RetryJobRequest.job_name': 'Finds the job by its name instead of its id.',
     'raftsched.v1.RetryJobRequest.request_id': 'Repeating the request with this id returns the original response. It does not affect retries that were scheduled since.',
     'raftsched.v1.RetryJobResponse.execution_ids': 'The executions whose wait has ended, oldest first.',
-    'raftsched.v1.GetResultResponse.result': 'Up to 64 KiB.',
+    'raftsched.v1.GetResultResponse.result': 'Up to 4 MiB.',
     'raftsched.v1.GetResultResponse.encoding': 'Since 0.4.0.',
     'raftsched.v1.WaitForResultsRequest.job_ids': 'A job stands for its newest execution, or for its first if it has not fired yet.',
     'raftsched.v1.WaitForResultsRequest.execution_ids': 'The three lists have 1–1,000 items together.',

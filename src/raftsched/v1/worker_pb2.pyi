@@ -36,7 +36,7 @@ CANCEL_REASON_LEASE_LOST: CancelReason
 CANCEL_REASON_REPLACED: CancelReason
 
 class WorkerMessage(_message.Message):
-    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange")
+    __slots__ = ("hello", "credit", "started", "heartbeat", "ack", "fail", "cancel_answer", "release", "goodbye", "receipt", "exchange", "fragment", "fragment_receipt")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     STARTED_FIELD_NUMBER: _ClassVar[int]
@@ -48,6 +48,8 @@ class WorkerMessage(_message.Message):
     GOODBYE_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     credit: Credit
     started: Started
@@ -59,10 +61,12 @@ class WorkerMessage(_message.Message):
     goodbye: Goodbye
     receipt: Receipt
     exchange: WorkerExchange
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ...) -> None: ...
+    fragment: Fragment
+    fragment_receipt: FragmentReceipt
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., cancel_answer: _Optional[_Union[CancelAnswer, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., goodbye: _Optional[_Union[Goodbye, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., exchange: _Optional[_Union[WorkerExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ...) -> None: ...
 
 class ServerMessage(_message.Message):
-    __slots__ = ("welcome", "lease_batch", "confirm", "renewed", "cancel_execution", "drain", "session_lost", "exchange")
+    __slots__ = ("welcome", "lease_batch", "confirm", "renewed", "cancel_execution", "drain", "session_lost", "exchange", "fragment", "fragment_receipt")
     WELCOME_FIELD_NUMBER: _ClassVar[int]
     LEASE_BATCH_FIELD_NUMBER: _ClassVar[int]
     CONFIRM_FIELD_NUMBER: _ClassVar[int]
@@ -71,6 +75,8 @@ class ServerMessage(_message.Message):
     DRAIN_FIELD_NUMBER: _ClassVar[int]
     SESSION_LOST_FIELD_NUMBER: _ClassVar[int]
     EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_FIELD_NUMBER: _ClassVar[int]
+    FRAGMENT_RECEIPT_FIELD_NUMBER: _ClassVar[int]
     welcome: Welcome
     lease_batch: LeaseBatch
     confirm: Confirm
@@ -79,7 +85,25 @@ class ServerMessage(_message.Message):
     drain: Drain
     session_lost: SessionLost
     exchange: NodeExchange
-    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., lease_batch: _Optional[_Union[LeaseBatch, _Mapping]] = ..., confirm: _Optional[_Union[Confirm, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., drain: _Optional[_Union[Drain, _Mapping]] = ..., session_lost: _Optional[_Union[SessionLost, _Mapping]] = ..., exchange: _Optional[_Union[NodeExchange, _Mapping]] = ...) -> None: ...
+    fragment: Fragment
+    fragment_receipt: FragmentReceipt
+    def __init__(self, welcome: _Optional[_Union[Welcome, _Mapping]] = ..., lease_batch: _Optional[_Union[LeaseBatch, _Mapping]] = ..., confirm: _Optional[_Union[Confirm, _Mapping]] = ..., renewed: _Optional[_Union[Renewed, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., drain: _Optional[_Union[Drain, _Mapping]] = ..., session_lost: _Optional[_Union[SessionLost, _Mapping]] = ..., exchange: _Optional[_Union[NodeExchange, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_receipt: _Optional[_Union[FragmentReceipt, _Mapping]] = ...) -> None: ...
+
+class Fragment(_message.Message):
+    __slots__ = ("data", "remaining_bytes", "token")
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    data: bytes
+    remaining_bytes: int
+    token: int
+    def __init__(self, data: _Optional[bytes] = ..., remaining_bytes: _Optional[int] = ..., token: _Optional[int] = ...) -> None: ...
+
+class FragmentReceipt(_message.Message):
+    __slots__ = ("next_bytes",)
+    NEXT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    next_bytes: int
+    def __init__(self, next_bytes: _Optional[int] = ...) -> None: ...
 
 class WorkerExchange(_message.Message):
     __slots__ = ("messages",)
@@ -96,7 +120,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +128,8 @@ class Hello(_message.Message):
     HANDLERS_FIELD_NUMBER: _ClassVar[int]
     SENDS_RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     USES_EXCHANGES_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_LARGE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    USES_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -111,10 +137,12 @@ class Hello(_message.Message):
     handlers: _containers.RepeatedScalarFieldContainer[str]
     sends_receipts: bool
     uses_exchanges: bool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ...) -> None: ...
+    accepts_large_payloads: bool
+    uses_fragments: bool
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("session", "node", "session_ttl_ms", "heartbeat_interval_ms", "started_after_ms", "cluster_id", "uses_exchanges")
+    __slots__ = ("session", "node", "session_ttl_ms", "heartbeat_interval_ms", "started_after_ms", "cluster_id", "uses_exchanges", "uses_fragments")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     SESSION_TTL_MS_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +150,7 @@ class Welcome(_message.Message):
     STARTED_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     USES_EXCHANGES_FIELD_NUMBER: _ClassVar[int]
+    USES_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     session: int
     node: int
     session_ttl_ms: int
@@ -129,7 +158,8 @@ class Welcome(_message.Message):
     started_after_ms: int
     cluster_id: str
     uses_exchanges: bool
-    def __init__(self, session: _Optional[int] = ..., node: _Optional[int] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., started_after_ms: _Optional[int] = ..., cluster_id: _Optional[str] = ..., uses_exchanges: bool = ...) -> None: ...
+    uses_fragments: bool
+    def __init__(self, session: _Optional[int] = ..., node: _Optional[int] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., started_after_ms: _Optional[int] = ..., cluster_id: _Optional[str] = ..., uses_exchanges: bool = ..., uses_fragments: bool = ...) -> None: ...
 
 class Credit(_message.Message):
     __slots__ = ("total", "withdraw", "prefetch")
@@ -142,7 +172,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -173,6 +203,7 @@ class LeaseBatch(_message.Message):
     TENANTS_FIELD_NUMBER: _ClassVar[int]
     HAS_JOURNALS_FIELD_NUMBER: _ClassVar[int]
     JOURNAL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_LARGE_RESULTS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -189,7 +220,8 @@ class LeaseBatch(_message.Message):
     tenants: _containers.RepeatedScalarFieldContainer[str]
     has_journals: bool
     journal_entries: _containers.ScalarMap[int, int]
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    allows_large_results: bool
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")

@@ -90,6 +90,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.if_waiting": NewField("0.4.0"),
     "raftsched.v1.Job.if_running": NewField("0.4.0"),
     "raftsched.v1.Job.max_delay": NewField("0.4.0"),
+    "raftsched.v1.Job.omitted_payload_bytes": NewField("0.5.0"),
     "raftsched.v1.Job.sends": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.JobFilter.parent_job_id": NewField("0.4.0"),
     "raftsched.v1.ExecutionFilter.parent_job_id": NewField("0.4.0"),

@@ -83,6 +83,8 @@ META_REVOKED_TOKEN = b"revoked_token/"
 META_ACCESS_MODE = b"access_mode"
 # Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.
 META_SESSION_NAMESPACE = b"session_namespace"
+# Prefix, then the id of an open session that accepts large payloads. The value is empty.
+META_SESSION_LARGE = b"session_large"
 # Present once the ready queue keeps each namespace in separate lanes, which begins when the first worker that is
 # restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that
 # namespaces shared, and then empty.
