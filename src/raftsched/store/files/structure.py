@@ -7,11 +7,12 @@ cannot see corruption inside values; replicas find that by comparing their conte
 import os
 import re
 import struct
-from collections.abc import Iterable
+from collections import Counter
 from pathlib import Path
+from typing import BinaryIO
 
 import lmdb
-from lmdb.verify import VerifyError, verify
+from lmdb.verify import VerifyError, _Verifier
 
 from raftsched.model.errors import StoreCorrupt
 
@@ -35,7 +36,8 @@ def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
     if size == 0 or (max_bytes is not None and size > max_bytes):
         return
     try:
-        found = _harmful_problems(verify(data))  # type: ignore[no-untyped-call]
+        with data.open("rb") as file:
+            found = _HarmVerifier(file, size).verify()  # type: ignore[no-untyped-call]
     except (VerifyError, struct.error, LookupError, ValueError) as error:
         found = [str(error)]
     if found:
@@ -61,14 +63,17 @@ def check_end(environment: lmdb.Environment, data: Path) -> None:
     os.truncate(data, needed)
 
 
-def _harmful_problems(problems: Iterable[str]) -> list[str]:
-    """Returns the verifier's problems, without the harmless ones that LMDB itself causes."""
-    found = []
-    spare: dict[str, int] = {}
-    for problem in problems:
-        shrunk, used = _SHRUNK.fullmatch(problem), _USED.fullmatch(problem)
+class _HarmVerifier(_Verifier):
+    """Drops the harmless problems that LMDB itself causes, before they count towards the verifier's limit of 200."""
+
+    def __init__(self, file: BinaryIO, size: int) -> None:
+        super().__init__(file, size)  # type: ignore[no-untyped-call]
+        # By table: the overflow pages that shortened values have kept.
+        self._spare: Counter[str] = Counter()
+
+    def err(self, msg: str) -> None:
+        shrunk, used = _SHRUNK.fullmatch(msg), _USED.fullmatch(msg)
         if shrunk and int(shrunk[2]) > int(shrunk[3]):
-            spare[shrunk[1]] = spare.get(shrunk[1], 0) + int(shrunk[2]) - int(shrunk[3])
-        elif _HARMLESS not in problem and not (used and int(used[2]) + spare.get(used[1], 0) == int(used[3])):
-            found.append(problem)
-    return found
+            self._spare[shrunk[1]] += int(shrunk[2]) - int(shrunk[3])
+        elif _HARMLESS not in msg and not (used and int(used[2]) + self._spare[used[1]] == int(used[3])):
+            super().err(msg)  # type: ignore[no-untyped-call]
