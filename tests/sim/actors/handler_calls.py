@@ -161,7 +161,9 @@ class HandlerCalls:
 
 def result_of(execution: int, token: int) -> str:
     """Returns the result of a successful attempt. Executions with even ids return an empty result."""
-    return f"{execution} under {token}" if execution % 2 else ""
+    # The store keeps these sizes in an execution block, apart from it, and in several pieces.
+    size = (0, 63, 64, 0, 900, 0, 4_500)[execution % 7]
+    return f"{execution} under {token}".ljust(size, ".") if execution % 2 else ""
 
 
 def is_result_of(result: str, execution: int) -> bool:

@@ -133,7 +133,7 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 execution_id=result.leased.execution,
                 started_ms=max(0, result.leased.worker_started_ms),
                 ended_ms=max(0, result.ended_ms),
-                error="failure",
+                error="failure" if result.leased.execution % 5 else "a long failure " * 50,
                 permanent=result.permanent,
                 retry_after_ms=result.retry_after_ms,
                 snooze=result.snoozes,

@@ -21,6 +21,7 @@ from raftsched.store.earlier import whole_jobs
 from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.earlier.migration import MigratingExecutions
+from raftsched.store.earlier.whole_blocks import ExecutionsOfLevel4
 from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.names import NameWriter
@@ -69,4 +70,6 @@ def components_at(level: int, writer: Writer) -> Components:
     if level in _OF_LEVEL:
         return _OF_LEVEL[level]
     executions = MigratingExecutions if GroupReader(writer).has_any else Executions
+    if level < levels.REPACKING:
+        executions = ExecutionsOfLevel4
     return Components(executions, counts_reads=level >= levels.READ_BUDGETS)

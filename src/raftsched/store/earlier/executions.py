@@ -26,6 +26,7 @@ from raftsched.store.earlier.index_buffer import GroupIndexBuffer
 from raftsched.store.environment import Reads
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.files import large_values
 from raftsched.store.id_ranges import adjoining, ranges_in, stretches
 from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
@@ -104,6 +105,10 @@ class GroupReader:
         """Returns a result in the form that blocks store. Its encoding is 0, unspecified."""
         found = self._reads.get(self._reads.tables.results, number)
         return b"\0" + found if found else b""
+
+    def result_bytes(self, number: bytes) -> int:
+        cursor = large_values.of(self._reads.cursor(self._reads.tables.results))
+        return 1 + cursor.size() if cursor.set_key(number) else 0
 
     def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yields (key, row) in order of id, from the key `start` on. Nothing may be written during the scan."""

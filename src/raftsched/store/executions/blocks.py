@@ -9,12 +9,14 @@
   attempt leaves. The block stores the ids of the executions with a tail, then each tail's numeric fields
   (rows.EXECUTION_EXTRA), and then their errors, compressed by similar_texts.py.
 * The results, if there are any, are the offset u32 at which each ends, and then the results.
+* From level 5 on, a reference (values.py) stands in for a large result, or for large errors. The top bit of the
+  result's end, or of the errors' size, then is set.
 
 A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handler returned, or b"" if there is none.
 """
 
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property, lru_cache
 from itertools import accumulate, count, pairwise, repeat
 from operator import add
@@ -26,13 +28,12 @@ from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
+from raftsched.store.executions.values import Reference
 
-# Reading one execution fetches its whole execution block, so a large batch is split. A block has at most this many
-# executions, and ends with the execution that takes its tails and results past this size.
+# Reading one execution fetches all records of its execution block, and reading one error fetches all its errors. So a
+# large batch is split. A block has at most this many executions, and packed errors of about this size.
 MOST_EXECUTIONS = 512
-ENOUGH_BYTES = 64 << 10
-# Tails count for this many times less, because the errors of a batch are mostly alike and compress well.
-_TAIL_COMPRESSION = 4
+ENOUGH_ERRORS_BYTES = 32 << 10
 
 _WIDTH = RECORD.itemsize
 _FOLDED = 16
@@ -40,28 +41,43 @@ _NONE_VARY = bytes(-(-_WIDTH // 8))
 # The number of executions, the bitmap of the varying bytes, the number of tails, and the size of their errors.
 _HEADER = struct.Struct(f">H{len(_NONE_VARY)}sHI")
 _RESULT_END = np.dtype(">u4")
+_IS_REFERENCE = 1 << 31
 _EXTRA_BYTES = rows.EXECUTION_EXTRA.size
 
 
-def split(batch: ExecutionBatch, results: Sequence[bytes]) -> Iterator[tuple[ExecutionBatch, Sequence[bytes]]]:
-    """Splits executions into the parts that each become an execution block. `results` is parallel to them, or empty."""
-    result_bytes, tail_bytes = sum(map(len, results)), sum(map(len, batch.tails.values()))
-    starts: Sequence[int] = range(0, len(batch), MOST_EXECUTIONS)
-    if result_bytes + tail_bytes // _TAIL_COMPRESSION > ENOUGH_BYTES:
-        sizes = arrays.ints(list(map(len, map(batch.tails.get, batch.ids.tolist(), repeat(b""))))) // _TAIL_COMPRESSION
-        sizes += arrays.ints(list(map(len, results))) if results else 0
-        starts = sorted({*starts, *arrays.run_starts((sizes.cumsum() - sizes) // ENOUGH_BYTES).tolist()})
-    for start, stop in pairwise([*starts, len(batch)]):
-        yield batch.part(start, stop), results[start:stop]
+def split(batch: ExecutionBatch) -> Iterator[tuple[ExecutionBatch, bytes]]:
+    """Splits executions into the parts that each become an execution block. Yields each with its packed errors."""
+    for first in range(0, len(batch), MOST_EXECUTIONS):
+        whole = batch.part(first, min(first + MOST_EXECUTIONS, len(batch)))
+        errors = pack_errors(whole)
+        if len(errors) <= ENOUGH_ERRORS_BYTES:
+            yield whole, errors
+            continue
+        sizes = arrays.ints(list(map(len, map(whole.tails.get, whole.ids.tolist(), repeat(b"")))))
+        # Each part is assumed to compress as well as the whole.
+        packed_offsets = (sizes.cumsum() - sizes) * len(errors) // sizes.sum()
+        for start, stop in arrays.runs(packed_offsets // ENOUGH_ERRORS_BYTES):
+            part = whole.part(start, stop)
+            yield part, pack_errors(part)
 
 
-def pack(batch: ExecutionBatch, results: Sequence[bytes] = ()) -> bytes:
+def pack(batch: ExecutionBatch, results: Sequence[bytes] = (), errors: bytes | None = None) -> bytes:
+    """`errors` defaults to `pack_errors(batch)`. It may be a Reference, and so may each result."""
     records = batch.records.tobytes()
     bitmap, varying = _varying_bytes(records) if len(batch) > 1 else (_NONE_VARY, b"")
-    numbers, errors = _pack_tails(batch.tails) if batch.tails else (b"", b"")
-    header = _HEADER.pack(len(batch), bitmap, len(batch.tails), len(errors))
-    ends = struct.pack(f">{len(results)}I", *accumulate(map(len, results))) if any(results) else b""
+    numbers = _pack_tail_numbers(batch) if batch.tails else b""
+    errors = pack_errors(batch) if errors is None else errors
+    errors_size = len(errors) + _IS_REFERENCE * isinstance(errors, Reference)
+    header = _HEADER.pack(len(batch), bitmap, len(batch.tails), errors_size)
+    ends = _pack_ends(results) if any(results) else b""
     return b"".join((header, arrays.pack(batch.ids), records[:_WIDTH], varying, numbers, errors, ends, *results))
+
+
+def _pack_ends(results: Sequence[bytes]) -> bytes:
+    ends: Iterator[int] = accumulate(map(len, results))
+    if Reference in set(map(type, results)):
+        ends = map(add, ends, [_IS_REFERENCE * isinstance(result, Reference) for result in results])
+    return struct.pack(f">{len(results)}I", *ends)
 
 
 def _varying_bytes(records: bytes) -> tuple[bytes, bytes]:
@@ -73,11 +89,23 @@ def _varying_bytes(records: bytes) -> tuple[bytes, bytes]:
     return np.packbits(varies, bitorder="little").tobytes(), matrix.compress(varies, axis=1).tobytes()
 
 
-def _pack_tails(tails: Mapping[int, bytes]) -> tuple[bytes, bytes]:
-    ids = sorted(tails)
-    ordered = id_columns.picked(tails, ids)
-    numbers = id_columns.pack_ids(ids) + b"".join([tail[:_EXTRA_BYTES] for tail in ordered])
-    return numbers, similar_texts.pack([tail[_EXTRA_BYTES:].decode() for tail in ordered])
+def _pack_tail_numbers(batch: ExecutionBatch) -> bytes:
+    ids = sorted(batch.tails)
+    return id_columns.pack_ids(ids) + b"".join([tail[:_EXTRA_BYTES] for tail in id_columns.picked(batch.tails, ids)])
+
+
+def pack_errors(batch: ExecutionBatch) -> bytes:
+    if not (tails := batch.tails):
+        return b""
+    return similar_texts.pack([tail[_EXTRA_BYTES:].decode() for tail in id_columns.picked(tails, sorted(tails))])
+
+
+def bytes_before_results(start: bytes) -> int:
+    """Returns the offset that the first result would have, given the start of a packed block."""
+    executions, bitmap, tails, errors_size = _HEADER.unpack_from(start)
+    each = keys.ID_BYTES + len(_layout(bitmap)[0]) + _RESULT_END.itemsize
+    tail_bytes = tails * (keys.ID_BYTES + _EXTRA_BYTES) + errors_size % _IS_REFERENCE
+    return int(_HEADER.size + _WIDTH + executions * each + tail_bytes)
 
 
 @lru_cache(maxsize=4_096)
@@ -93,12 +121,15 @@ def _layout(bitmap: bytes) -> tuple[list[int], bytes]:
 
 
 class ExecutionBlock:
-    """Reads a packed block. Its methods raise StoreCorrupt if it lacks the execution that they are asked for."""
+    """Reads a packed block. Its methods raise StoreCorrupt if it lacks the execution that they are asked for.
+
+    `value` may be cut off at `bytes_before_results`, or later.
+    """
 
     def __init__(self, value: bytes) -> None:
         self.value = value
         self.count: int
-        self.count, bitmap, self._tail_count, errors_bytes = _HEADER.unpack_from(value)
+        self.count, bitmap, self._tail_count, errors_size = _HEADER.unpack_from(value)
         self._varying, self._origins = _layout(bitmap)
         # The offset of each part.
         self._template_at = _HEADER.size + keys.ID_BYTES * self.count
@@ -106,12 +137,23 @@ class ExecutionBlock:
         self._tails_at = self._varying_at + len(self._varying) * self.count
         self._extras_at = self._tails_at + keys.ID_BYTES * self._tail_count
         self._errors_at = self._extras_at + _EXTRA_BYTES * self._tail_count
-        self._results_at = self._errors_at + errors_bytes
+        self._results_at = self._errors_at + errors_size % _IS_REFERENCE
         if self._results_at > len(value):
             raise StoreCorrupt(f"a block of executions has {len(value)} bytes, which contradicts its header")
+        errors = value[self._errors_at : self._results_at]
+        self.errors_reference = Reference(errors) if errors_size & _IS_REFERENCE else None
+        # If the errors lie apart, this is None until BlockReader has read them. Only tails need them.
+        self.packed_errors = None if self.errors_reference else errors
 
     def __contains__(self, execution_key: bytes) -> bool:
         return self._find(execution_key, _HEADER.size, self._template_at) is not None
+
+    def has_tail(self, execution_key: bytes) -> bool:
+        return self._find(execution_key, self._tails_at, self._extras_at) is not None
+
+    def key_at(self, position: int) -> bytes:
+        at = _HEADER.size + keys.ID_BYTES * position
+        return self.value[at : at + keys.ID_BYTES]
 
     @cached_property
     def ids(self) -> Ints:
@@ -122,28 +164,37 @@ class ExecutionBlock:
         return self._decoded.take(positions)
 
     @cached_property
-    def _decoded(self) -> ExecutionBatch:
+    def _without_tails(self) -> ExecutionBatch:
         value = self.value
         records = bytearray(value[self._template_at : self._varying_at]) * self.count
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
         np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)[:, self._varying] = varying
+        return ExecutionBatch(self.ids, np.frombuffer(records, RECORD), {})
+
+    @cached_property
+    def _decoded(self) -> ExecutionBatch:
+        value = self.value
         extras = id_columns.split(value[self._extras_at : self._errors_at], _EXTRA_BYTES)
         tails = map(add, extras, self._errors.all(self._tail_count)) if extras else ()
         with_tails = id_columns.unpack_ids(value[self._tails_at : self._extras_at])
-        return ExecutionBatch(self.ids, np.frombuffer(records, RECORD), dict(zip(with_tails, tails, strict=True)))
+        return ExecutionBatch(self.ids, self._without_tails.records, dict(zip(with_tails, tails, strict=True)))
 
-    def executions_with(self, wanted: Ints) -> ExecutionBatch:
+    def executions_with(self, wanted: Ints, *, tails: bool = True) -> ExecutionBatch:
         """Returns the executions with these ids, in this order."""
-        ids = self.ids
+        decoded = self._decoded if tails else self._without_tails
         # A scan usually wants a contiguous part of the execution block, which needs neither a sort nor a copy.
         start = self.position(keys.pack_id(wanted.item(0)))
-        if ids[start : start + len(wanted)].tobytes() == wanted.tobytes():
-            return self._decoded.part(start, start + len(wanted))
+        if self.ids[start : start + len(wanted)].tobytes() == wanted.tobytes():
+            return decoded.part(start, start + len(wanted))
+        return decoded.take(self.positions(wanted))
+
+    def positions(self, wanted: Ints) -> Ints:
+        ids = self.ids
         order = ids.argsort(kind="stable")
-        found = order.take(ids[order].searchsorted(wanted), mode="clip")
+        found: Ints = order.take(ids[order].searchsorted(wanted), mode="clip")
         if np.count_nonzero(ids[found] != wanted):
             raise StoreCorrupt("an execution is not in the block that it points to")
-        return self.executions(found)
+        return found
 
     def position(self, execution_key: bytes) -> int:
         found = self._find(execution_key, _HEADER.size, self._template_at)
@@ -160,17 +211,50 @@ class ExecutionBlock:
         tail = self._find(execution_key, self._tails_at, self._extras_at) if self._tail_count else None
         return record if tail is None else record + self._tail(tail)
 
-    def result(self, position: int) -> bytes:
-        """Returns the stored result of the execution at this position."""
-        if self._results_at == len(self.value):
-            return b""
-        ends = np.frombuffer(self.value, _RESULT_END, self.count, self._results_at)
-        first_at = self._results_at + ends.nbytes
-        return self.value[first_at + (ends.item(position - 1) if position else 0) : first_at + ends.item(position)]
+    @cached_property
+    def _result_ends(self) -> tuple[int, ...]:
+        """The stored end of each result. It is empty if the block has no results."""
+        has_results = self._results_at < len(self.value)
+        return struct.unpack_from(f">{self.count}I", self.value, self._results_at) if has_results else ()
+
+    def result_place(self, position: int) -> tuple[int, int, bool]:
+        """Returns the offsets at which a result starts and stops in the whole block, and whether it is a reference."""
+        if not (ends := self._result_ends):
+            return self._results_at, self._results_at, False
+        first_at = self._results_at + _RESULT_END.itemsize * self.count
+        start, end = ends[position - 1] if position else 0, ends[position]
+        return first_at + start % _IS_REFERENCE, first_at + end % _IS_REFERENCE, end >= _IS_REFERENCE
+
+    def results(self, whole: bytes) -> list[bytes]:
+        """Returns each execution's stored result or its Reference, given the whole packed block."""
+        if not self._result_ends:
+            return [b""] * self.count
+        places = map(self.result_place, range(self.count))
+        return [Reference(whole[start:stop]) if is_apart else whole[start:stop] for start, stop, is_apart in places]
+
+    @property
+    def has_result_references(self) -> bool:
+        return max(self._result_ends, default=0) >= _IS_REFERENCE
+
+    @property
+    def largest_result_bytes(self) -> int:
+        """The size of the largest result inside the block."""
+        return max([(end - start) % _IS_REFERENCE for start, end in pairwise((0, *self._result_ends))], default=0)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the whole block, without the values that lie apart."""
+        return self.result_place(self.count - 1)[1]
+
+    @property
+    def errors_bytes(self) -> int:
+        """The size of the packed errors, wherever they lie."""
+        return self.errors_reference.value_bytes if self.errors_reference else self._results_at - self._errors_at
 
     @cached_property
     def _errors(self) -> similar_texts.Texts:
-        return similar_texts.Texts(self.value[self._errors_at : self._results_at])
+        assert self.packed_errors is not None
+        return similar_texts.Texts(self.packed_errors)
 
     def _tail(self, position: int) -> bytes:
         at = self._extras_at + _EXTRA_BYTES * position

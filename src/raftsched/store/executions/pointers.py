@@ -145,7 +145,13 @@ class Pointers(PointerReader):
         enough = min(max(FEWEST_ENTRIES, ENTRIES_PER_PAGE * pages), MOST_ENTRIES)
         return self.log_entries >= enough or pages >= MOST_PAGES
 
-    def create(self, ids: Ints, pointers: Ints) -> None:
+    @property
+    def first_logged_block(self) -> int:
+        """The lowest execution block that the log points to, or 0 if the log is empty."""
+        return self._log.pointers.values.item(0) >> STATUS_BITS if self.log_entries else 0
+
+    def put_in_pages(self, ids: Ints, pointers: Ints) -> None:
+        """Sets the pointers of ascending ids, which are new or whose records have moved. The log overrides them."""
         self._exchange(ids, pointers)
 
     def change(self, ids: Ints, pointers: Ints) -> None:

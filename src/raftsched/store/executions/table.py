@@ -9,19 +9,19 @@ from heapq import merge
 
 import numpy as np
 
-from raftsched.model.errors import ImpossibleState, StoreCorrupt
+from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
+from raftsched.store.executions import values
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.blocks import ExecutionBlock
+from raftsched.store.executions.block_table import BlockReader
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
 from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
-_CACHED_BLOCKS = 24
 
 
 class ExecutionReader:
@@ -30,12 +30,13 @@ class ExecutionReader:
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
         self._pointers = PointerReader(reads)
+        self._blocks = BlockReader(reads)
         self.earlier = GroupReader(reads)
 
     def get(self, execution_key: bytes) -> bytes | None:
         """Returns an execution's row, or None if it does not exist."""
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
-            return self._block(pointer >> STATUS_BITS).row(execution_key)
+            return self._blocks.rows(pointer >> STATUS_BITS, (execution_key,))[0]
         return self.earlier.get(execution_key)
 
     def get_many(self, execution_keys: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
@@ -67,14 +68,23 @@ class ExecutionReader:
             if not number:
                 parts.append(self.earlier.batch(wanted))
             elif len(wanted) >= FEW:
-                parts.append(self._block(number).executions_with(wanted))
+                parts.append(self._blocks.with_errors(self._blocks.get(number)).executions_with(wanted))
             else:
                 wanted_keys = list(map(keys.pack_id, wanted.tolist()))
                 single_keys += wanted_keys
-                single_rows += map(self._block(number).row, wanted_keys)
+                single_rows += self._blocks.rows(number, wanted_keys)
         if single_keys:
             parts.append(ExecutionBatch.of_rows(single_keys, single_rows))
         return in_order(parts, ids)
+
+    def records(self, ids: Ints) -> ExecutionBatch:
+        """Returns those of the executions that exist, without their tails. It reads no errors that lie apart."""
+        parts = [
+            self._blocks.get(number).executions_with(ids[at], tails=False) if number else self.earlier.batch(ids[at])
+            for number, at in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS)
+        ]
+        found, _ = in_order(parts, ids)
+        return ExecutionBatch(found.ids, found.records, {})
 
     def status(self, execution: int) -> int | None:
         """Returns an execution's stored status, or None if it does not exist. It reads no execution block."""
@@ -93,10 +103,19 @@ class ExecutionReader:
 
     def result(self, execution_key: bytes) -> bytes:
         """Returns the execution's stored result, as blocks.py defines it."""
+        found = self._result_or_reference(execution_key)
+        return values.read(self._reads, found) if isinstance(found, values.Reference) else found
+
+    def _result_or_reference(self, execution_key: bytes) -> bytes:
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
-            block = self._block(pointer >> STATUS_BITS)
-            return block.result(block.position(execution_key))
+            return self._blocks.result(pointer >> STATUS_BITS, execution_key)
         return self.earlier.result(execution_key)
+
+    def result_bytes(self, execution_key: bytes) -> int:
+        """Returns the size of the stored result, without reading it."""
+        if pointer := self._pointers.get(keys.unpack_id(execution_key)):
+            return self._blocks.result_bytes(pointer >> STATUS_BITS, execution_key)
+        return self.earlier.result_bytes(execution_key)
 
     def newest_until(self, execution: int) -> int:
         """Returns the highest existing id that is at most `execution`, or 0 if there is none."""
@@ -111,19 +130,6 @@ class ExecutionReader:
             # Many scans end at their first execution.
             yield from self.get_many(arrays.as_keys(ids[:1]))
             yield from self.get_many(arrays.as_keys(ids[1:]))
-
-    def _block(self, number: int) -> ExecutionBlock:
-        value = self._reads.get(self._reads.tables.execution_blocks, keys.pack_id(number))
-        if value is None:
-            raise StoreCorrupt(f"block {number} of the executions is missing")
-        # Consecutive reads often need the same few blocks. A cached block may be outdated by a write, so its bytes are
-        # compared.
-        cached: dict[int, ExecutionBlock] = self._reads.shared.setdefault(ExecutionBlock, {})
-        if (block := cached.get(number)) is None or block.value != value:
-            if len(cached) >= _CACHED_BLOCKS:
-                cached.clear()
-            block = cached[number] = ExecutionBlock(value)
-        return block
 
 
 def in_order(parts: Sequence[ExecutionBatch], ids: Ints) -> tuple[ExecutionBatch, Mask]:

@@ -1,15 +1,4 @@
-"""Writes executions: appends their new states as an execution block, points them at it, and frees their old blocks.
-
-    block_references: block u64 -> the number of its records that still have a pointer u64
-
-A block has a row there only while it holds *garbage*: records of executions that have since changed or been deleted.
-The block is deleted with its last reference. If some executions stay, `compact` rewrites it without the garbage, so
-that they keep neither the results nor the space of the others.
-
-A changed pointer first goes into a log, which a checkpoint later merges into the pointer pages (pointers.py). The
-execution's old record becomes garbage only at that checkpoint. Invariant: no entry of the log points to a block with
-garbage, because the blocks that the log points to were all written after the last checkpoint.
-"""
+"""Writes executions: appends their new states as an execution block, points them at it, and frees their old blocks."""
 
 from collections.abc import Iterator, Sequence
 from typing import Protocol
@@ -17,19 +6,18 @@ from typing import Protocol
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
-from raftsched.store.executions import blocks
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.block_table import BlockWriter
 from raftsched.store.executions.cache import ExecutionCache
-from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
+from raftsched.store.executions.pointers import FEWEST_ENTRIES, Pointers
+from raftsched.store.executions.repacking import Repacker
 from raftsched.store.executions.table import ExecutionReader, count_removed, in_order
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
 _SUCCEEDED = int(ExecutionState.SUCCEEDED)
-# The fixed cost of compacting an execution block, expressed in records.
-_BLOCK_COST = 64
 
 
 class Events(Protocol):
@@ -50,11 +38,15 @@ class Executions(ExecutionReader):
     else.
     """
 
+    blocks_type = BlockWriter
+
     def __init__(self, writer: Writer, events: Events) -> None:
         super().__init__(writer)
         self._writer = writer
         self._events = events
         self._pointers: Pointers = Pointers(writer)
+        self._blocks: BlockWriter = self.blocks_type(writer, self._pointers)
+        self.repacker = Repacker(writer, self._blocks, self._pointers)
         self._index = execution_index.IndexBuffer(writer)
         self.cache = ExecutionCache()
         # The staged rows of new and of stored executions, by key. No key is in both, and both are empty between
@@ -85,6 +77,10 @@ class Executions(ExecutionReader):
 
     def _staged(self, execution_key: bytes) -> bytes | None:
         return self._changed.get(execution_key) or self._added.get(execution_key)
+
+    def records(self, ids: Ints) -> ExecutionBatch:
+        self.flush()
+        return super().records(ids)
 
     def statuses(self, ids: Ints) -> Ints:
         self.flush()
@@ -139,12 +135,13 @@ class Executions(ExecutionReader):
         if changed := self._changed:
             self._changed = {}
             results = [
-                self.result(key) if row[rows.EXECUTION_STATUS] == _SUCCEEDED else b"" for key, row in changed.items()
+                self._result_or_reference(key) if row[rows.EXECUTION_STATUS] == _SUCCEEDED else b""
+                for key, row in changed.items()
             ]
             self._replace(_batch_of(changed), results)
 
     def _create(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
-        self._pointers.create(batch.ids, self._append_blocks(batch, results))
+        self._pointers.put_in_pages(batch.ids, self._append_blocks(batch, results))
 
     def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
         self._pointers.change(batch.ids, self._append_blocks(batch, results))
@@ -153,13 +150,7 @@ class Executions(ExecutionReader):
 
     def _append_blocks(self, batch: ExecutionBatch, results: Sequence[bytes]) -> Ints:
         """Returns the executions' new pointers."""
-        table = self._writer.tables.execution_blocks
-        cursor, pointers, start = self._writer.cursor(table), batch["status"], 0
-        newest = keys.unpack_id(cursor.key()) if cursor.last() else 0
-        for number, (part, its_results) in enumerate(blocks.split(batch, results), newest + 1):
-            self._writer.put(table, keys.pack_id(number), blocks.pack(part, its_results))
-            pointers[start : start + len(part)] += number << STATUS_BITS
-            start += len(part)
+        pointers = self._blocks.append(batch, results, after=self.repacker.visited)
         self.cache.put(batch)
         self._index.note(batch)
         return pointers
@@ -182,8 +173,9 @@ class Executions(ExecutionReader):
     def _remove(self, execution_keys: Sequence[bytes]) -> None:
         self.flush()
         ids = arrays.unpack(b"".join(execution_keys))
+        self._blocks.delete_results(ids)
         dropped = self._pointers.delete(ids)
-        self._unreference(dropped[dropped != 0])
+        self._blocks.unreference(dropped[dropped != 0])
         self.cache.forget(ids)
         self._index.write()
         id_ranges = [(first, first + count) for first, count in ranges_in(ids.tolist())]
@@ -196,35 +188,20 @@ class Executions(ExecutionReader):
         return self._pointers.log_entries >= FEWEST_ENTRIES
 
     def checkpoint(self) -> None:
-        self._unreference(self._pointers.checkpoint())
-
-    def _unreference(self, dropped: Ints) -> None:
-        writer, tables = self._writer, self._writer.tables
-        counts = arrays.counts_by_value(dropped >> STATUS_BITS)
-        block_keys = list(map(keys.pack_id, counts))
-        references = writer.get_each(tables.block_references, block_keys)
-        for (number, count), key, stored in zip(counts.items(), block_keys, references, strict=True):
-            if left := (keys.unpack_id(stored) if stored else self._block(number).count) - count:
-                writer.put(tables.block_references, key, keys.pack_id(left))
-            else:
-                writer.delete(tables.block_references, key)
-                writer.delete(tables.execution_blocks, key)
+        if self._pointers.log_entries:
+            self._blocks.unreference(self._pointers.checkpoint())
 
     @property
     def blocks_with_garbage(self) -> int:
         return self._writer.entries(self._writer.tables.block_references)
 
-    def compact(self, limit: int) -> None:
-        """Rewrites the oldest blocks with garbage, until it has examined about `limit` records. No pointer changes."""
-        writer, tables = self._writer, self._writer.tables
-        while limit > 0 and (cursor := writer.cursor(tables.block_references)).first():
-            key = cursor.key()
-            block = self._block(number := keys.unpack_id(key))
-            kept = (self._pointers.in_pages(block.ids) >> STATUS_BITS == number).nonzero()[0]
-            results = list(map(block.result, kept.tolist()))
-            writer.put(tables.execution_blocks, key, blocks.pack(block.executions(kept), results))
-            writer.delete(tables.block_references, key)
-            limit -= _BLOCK_COST + block.count
+    @property
+    def newest_block(self) -> int:
+        return self._blocks.newest
+
+    def compact(self, limit: int, after: int = 0) -> int | None:
+        """Removes garbage from execution blocks; see `BlockWriter.compact`."""
+        return self._blocks.compact(limit, after)
 
 
 def _batch_of(staged: dict[bytes, bytes]) -> ExecutionBatch:

@@ -1,7 +1,7 @@
 """Reads a large value from the disk at once, instead of by a page fault for each of its pages.
 
-LMDB stores a value of more than half a page on adjacent *overflow pages*. Moving a cursor touches none of them, but
-py-lmdb touches one after another before it returns the value, even as a buffer. Without readahead (readahead.py), a
+LMDB stores a value of more than half a page on adjacent *overflow pages*. Moving a cursor to it reads only the first,
+but py-lmdb touches one after another before it returns the value, even as a buffer. Without readahead (readahead.py), a
 cold value of 4 MiB would wait for the disk 1,024 times. So the kernel is first asked for the whole value.
 
 py-lmdb has no call for a value's address or size, so this module takes both from the cursor's C structure. They also
@@ -18,9 +18,6 @@ from typing import Any, cast
 import lmdb
 
 from raftsched.store.files.pages import ADVICE_BYTES
-
-# A value up to this size lies in its leaf, unless its key is long.
-_IN_LEAF_BYTES = mmap.PAGESIZE // 2 - 32
 
 # PyDLL keeps the GIL. The advice does not wait for the data, and regaining the GIL can take milliseconds.
 _madvise = ctypes.PyDLL(None).madvise
@@ -82,6 +79,9 @@ class LargeValueCursor:
     def get(self, key: bytes, default: bytes | None = None) -> bytes | None:
         return self.value() if self.set_key(key) else default
 
+    def get_part(self, key: bytes, start: int, stop: int) -> bytes | None:
+        return self.part(start, stop) if self.set_key(key) else None
+
     def get_each(self, wanted: Iterable[bytes]) -> list[bytes | None]:
         """Returns the value of each key, or None. The disk reads all the large values concurrently."""
         set_key, value, current = self.set_key, self._cursor.value, self._current
@@ -90,7 +90,7 @@ class LargeValueCursor:
         for key in wanted:
             if not set_key(key):
                 found.append(None)
-            elif current.size <= _IN_LEAF_BYTES:
+            elif current.size <= mmap.PAGESIZE:
                 found.append(value())
             else:
                 self._request(0, current.size)
@@ -112,12 +112,6 @@ class LargeValueCursor:
 
     def iterprev(self, *, keys: bool = True, values: bool = True) -> Iterator[Any]:
         return self._rows(self._cursor.iterprev(values=False), keys=keys, values=values)
-
-    def prepare_deletes(self, wanted: Iterable[bytes]) -> None:
-        """Requests the first page of each large value. LMDB reads that page, and no other, to free the value."""
-        for key in wanted:
-            if self.set_key(key) and self._current.size > _IN_LEAF_BYTES:
-                self._request(0, 1)
 
     def _rows(self, moves: Iterator[bytes], *, keys: bool, values: bool) -> Iterator[Any]:
         if not values:

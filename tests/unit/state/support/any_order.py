@@ -11,6 +11,7 @@ from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.state.results import Acknowledged, CancelNeedsWorker, JobCancelled, Leased, Rejected
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_START_DEADLINE
 from tests.unit.state.support.machines import (
@@ -23,6 +24,7 @@ from tests.unit.state.support.machines import (
     RUNNING,
     SUCCEEDED,
     Node,
+    ack_command,
     replayed,
 )
 
@@ -177,14 +179,22 @@ class AnyOrder(RuleBasedStateMachine):
         first = data.draw(st.integers(0, len(block.executions) - 1))
         part = block.executions[first : first + data.draw(st.integers(1, 40))]
         if what == "ack":
-            stale = self.node.ack(block.token, part)
+            ack, size = ack_command(block.token, part), data.draw(st.sampled_from([0, 63, 64, 5_000]))
+            results = {keys.pack_id(one): (b"%d" % one).ljust(size) for one in part}
+            ack.blocks[0].results.extend(results.values())
+            stale = self.node.want(Acknowledged, ack).stale
+            reader = ExecutionReader(self.node.machine.view())
+            for key in map(keys.pack_id, set(part) - set(stale) - self.succeeded):
+                assert reader.result(key)[1:] == results[key]
             self.succeeded |= set(part) - set(stale)
         elif what == "start":
             self.node.start(block.token, part)
         elif what == "release":
             self.node.release(block.token, part)
         else:
-            self.node.fail(block.token, part, permanent=what == "give up")
+            self.node.fail(
+                block.token, part, error="boom" * data.draw(st.sampled_from([1, 200])), permanent=what == "give up"
+            )
 
     @precondition(lambda self: self.node.machine.sessions)
     @rule(data=st.data(), holds=st.booleans())

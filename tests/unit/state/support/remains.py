@@ -41,7 +41,9 @@ MAY_REMAIN = {
         "meta:access_mode meta:lanes_by_namespace meta:*_of_level_ meta:leader_started meta:membership "
         "meta:announced_member meta:retired_names meta:rewind meta:shard_owners"
     ),
-    "single rows of background work": "meta:compacted meta:max_executions meta:reclaimed_until meta:retention",
+    "single rows of background work": (
+        "meta:compacted meta:compaction_pass meta:repacked meta:max_executions meta:reclaimed_until meta:retention"
+    ),
     "a log with a size limit": "bulk_actions",
     "windows of time, where new entries evict old ones": (
         "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"

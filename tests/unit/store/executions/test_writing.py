@@ -14,12 +14,20 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.content import content_hash
 from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.environment import Store
-from raftsched.store.executions import blocks, cache, pointers
+from raftsched.store.executions import blocks, cache, pointers, repacking, values
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.writer import Writer
 
-TABLES = ("execution_blocks", "block_references", "execution_pointers", "pointer_log", "execution_index", "executions")
+TABLES = (
+    "execution_blocks",
+    "block_references",
+    "execution_pointers",
+    "pointer_log",
+    "execution_index",
+    "executions",
+    "execution_values",
+)
 ERRORS = ("", "no user 17\n  at line 1", "no user 4\n  at line 1", "größer\n\n", "x" * 4_000)
 UNFINISHED = (ExecutionState.PENDING, ExecutionState.LEASED, ExecutionState.FAILED)
 
@@ -39,12 +47,23 @@ class Kept:
         self.rows: dict[int, bytes] = {}
         self.results: dict[int, bytes] = {}
         self.newest = 0
+        self.level = levels.HIGHEST
         self.restart()
 
     def restart(self) -> None:
         self.store.commit()
         self.store.abort()
-        self.executions = components_at(levels.HIGHEST, self.writer).executions(self.writer, NoEvents())
+        self.executions = components_at(self.level, self.writer).executions(self.writer, NoEvents())
+
+    def rise(self) -> None:
+        self.level = levels.HIGHEST
+        self.restart()
+        self.executions.checkpoint()
+        self.executions.repacker.begin_migration()
+
+    def repack(self) -> None:
+        while self.executions.repacker.has_work:
+            self.executions.repacker.advance(5_000)
 
     def batch(self, ids: list[int], status: ExecutionState) -> ExecutionBatch:
         """Makes up new rows for these executions, and expects them from now on."""
@@ -63,7 +82,7 @@ class Kept:
         return self.batch([*range(self.newest - count + 1, self.newest + 1)], ExecutionState.PENDING)
 
     def succeed(self, ids: list[int]) -> None:
-        results = [b"\1result of %d;" % execution * self.rng.choice((0, 1, 1, 90)) for execution in ids]
+        results = [b"\1result of %d;" % execution * self.rng.choice((0, 1, 1, 5, 90, 300)) for execution in ids]
         self.executions.write(self.batch(ids, ExecutionState.SUCCEEDED), results)
         self.results |= dict(zip(ids, results, strict=True))
 
@@ -78,7 +97,7 @@ class Kept:
         count = rng.choice((1, 3, 40, 600))
         some = rng.sample(sorted(self.rows), min(count, len(self.rows)))
         unfinished = [execution for execution in some if execution not in self.results]
-        match rng.randrange(7) if unfinished else 0:
+        match rng.randrange(9) if unfinished else 0:
             case 0:
                 executions.append(self.new(count))
             case 1:
@@ -89,6 +108,8 @@ class Kept:
                 self.delete(some)
             case 4:
                 executions.compact(count)
+            case 5 | 6 if self.level >= levels.REPACKING and executions.repacker.has_work:
+                executions.repacker.advance(10 * count)
             case _:
                 for item in self.new(min(count, 50)).items():
                     executions.add(*item)
@@ -109,6 +130,10 @@ class Kept:
         statuses = [self.rows[one][rows.EXECUTION_STATUS] if one in self.rows else 0 for one in asked]
         assert reader.statuses(arrays.ints(asked)).tolist() == statuses
         assert [reader.result(keys.pack_id(one)) for one in asked] == [self.results.get(one, b"") for one in asked]
+        sizes = [len(self.results.get(one, b"")) for one in asked]
+        assert [reader.result_bytes(keys.pack_id(one)) for one in asked] == sizes
+        records = [self.rows[one][: rows.EXECUTION_BYTES] for one in asked if one in self.rows]
+        assert reader.records(arrays.ints(asked)).rows() == records
         for until in (asked[0], keys.MAX_ID):
             assert reader.newest_until(until) == max((one for one in self.rows if one <= until), default=0)
         later = [(keys.pack_id(one), row) for one, row in sorted(self.rows.items()) if one >= asked[0]]
@@ -129,12 +154,15 @@ def kept(tmp_path: Path) -> Iterator[Kept]:
 
 
 def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]:
-    """Makes generated changes to a store of level 3, then deletes all. Returns the digest and a content hash."""
+    """Changes a store of level 3 at levels 4 and 5, then deletes all. Returns the digest and a content hash."""
     kept, own_rng = Kept(directory, seed), random.Random(restart_share)
     earlier = kept.new(300)
     GroupWriter(kept.writer).put_many(earlier.execution_keys(), earlier.rows())
+    kept.level = levels.LEVEL_4
     kept.restart()
-    for _ in range(40):
+    for step in range(60):
+        if step == 20:
+            kept.rise()
         kept.step()
         kept.check_lookups(kept.executions, own_rng)
         kept.executions.flush()
@@ -151,10 +179,11 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
     return hashes
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(5, 60))])
 def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
+    monkeypatch.setattr(repacking, "FEWEST_BLOCKS", 3)
     undisturbed = run(tmp_path / "one", seed, restart_share=0)
     monkeypatch.setattr(cache, "MOST_SLOTS", 128)
     monkeypatch.setattr(cache, "MOST_TAIL_BYTES", 20_000)
@@ -200,9 +229,85 @@ def test_scattered_changes_leave_the_pages_alone_until_each_has_several(kept: Ke
     assert not kept.stored("pointer_log")
 
 
-def test_large_results_are_spread_over_blocks(kept: Kept) -> None:
-    parts = list(blocks.split(kept.new(10), [bytes(blocks.ENOUGH_BYTES)] * 10))
-    assert [(len(part), len(results)) for part, results in parts] == [(1, 1)] * 10
+@pytest.mark.parametrize("level", [levels.LEVEL_4, levels.HIGHEST])
+@pytest.mark.parametrize("size", [300, 20_000])
+def test_a_record_is_read_without_results_and_a_result_without_its_neighbours(
+    kept: Kept, level: int, size: int
+) -> None:
+    kept.level = level
+    kept.restart()
+    kept.executions.append(batch := kept.new(100).changed(tails={}))
+    results = [kept.rng.randbytes(size) for _ in range(100)]
+    kept.executions.write(batch.changed(status=ExecutionState.SUCCEEDED), results)
+    view = kept.writer.view()
+    assert ExecutionReader(view).get(keys.pack_id(50))
+    assert view.read_bytes <= 4_096
+    assert ExecutionReader(view).result(keys.pack_id(50)) == results[49]
+    assert view.read_bytes <= 2 * 4_096 + size
+
+
+def test_records_are_read_without_errors_and_an_error_with_few_others(kept: Kept) -> None:
+    batch = kept.new(100)
+    failed = [rows.changed_execution(row, error=kept.rng.randbytes(2_000).hex()) for row in batch.rows()]
+    kept.executions.append(ExecutionBatch.of_rows(batch.execution_keys(), failed))
+    view = kept.writer.view()
+    assert len(ExecutionReader(view).records(batch.ids)) == 100
+    assert view.read_bytes < 10_000
+    assert ExecutionReader(view).get(keys.pack_id(50)) == failed[49]
+    assert view.read_bytes < 15_000 + blocks.ENOUGH_ERRORS_BYTES
+
+
+@pytest.mark.parametrize("size", [798, 799, 1_400, 2_100, 4_079, 4_080, 4_081, 8_200, 16_384, 16_385])
+def test_a_value_takes_at_most_a_quarter_more_than_its_size(kept: Kept, size: int) -> None:
+    stored = [kept.rng.randbytes(size) for _ in range(200)]
+    references = [*map(values.Reference, values.store_large(kept.writer, stored, 0))]
+    assert kept.writer.view().used_bytes <= 200 * size * 1.25 + 4 * 4_096
+    assert [values.read(kept.writer, one) for one in references] == stored
+    values.delete(kept.writer, references)
+    assert not kept.stored("execution_values")
+    with pytest.raises(StoreCorrupt):
+        values.read(kept.writer, references[0])
+
+
+def test_a_large_result_leaves_with_its_execution_and_is_never_copied(kept: Kept) -> None:
+    kept.executions.append(batch := kept.new(2).changed(tails={}))
+    kept.executions.write(done := batch.changed(status=ExecutionState.SUCCEEDED), [b"a" * 99, b"b" * (4 << 20)])
+    kept.delete([1])
+    left = kept.stored("execution_values")
+    assert b"a" not in left
+    kept.executions.compact(1_000)
+    kept.executions.put(*done.items()[1])
+    kept.executions.flush()
+    kept.executions.checkpoint()
+    assert kept.stored("execution_values") == left
+    assert kept.executions.result(keys.pack_id(2)) == b"b" * (4 << 20)
+
+
+def test_a_result_that_is_rewritten_just_before_its_migration_is_stored_once(kept: Kept) -> None:
+    kept.level = levels.LEVEL_4
+    kept.restart()
+    kept.executions.append(batch := kept.new(1))
+    kept.executions.write(done := batch.changed(status=ExecutionState.SUCCEEDED), [b"a" * 99])
+    kept.rise()
+    kept.executions.put(*done.items()[0])
+    kept.executions.flush()
+    kept.repack()
+    assert kept.executions.result(keys.pack_id(1)) == b"a" * 99
+    kept.delete([1])
+    assert not kept.stored(*TABLES)
+
+
+def test_the_blocks_of_single_executions_are_merged_even_after_the_table_was_empty(kept: Kept) -> None:
+    for _ in range(2):
+        for _ in range(256):
+            kept.executions.append(kept.new(1))
+            kept.executions.write(kept.batch([kept.newest], ExecutionState.LEASED))
+            kept.succeed([kept.newest])
+        kept.repack()
+        assert kept.writer.entries(kept.store.tables.execution_blocks) <= 2
+        kept.check(ExecutionReader(kept.writer), kept.rng)
+        kept.delete(list(kept.rows))
+        assert not kept.stored(*TABLES)
 
 
 def test_bytes_that_straddle_two_ids_are_not_mistaken_for_an_id(kept: Kept) -> None:

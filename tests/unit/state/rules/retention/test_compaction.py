@@ -2,19 +2,20 @@
 
 import pytest
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.retention import compaction
 from raftsched.store import keys
-from raftsched.store.executions import pointers
+from raftsched.store.executions import blocks, pointers, repacking
 from tests.unit.state.support.machines import MINUTE_MS, Node, ack_command
 
 
-def run_timers(node: Node, for_ms: int) -> int:
+def run_timers(node: Node, for_ms: int, least_ms: int = compaction.SLICE_MS) -> int:
     """Proposes Tick whenever the leader would, and returns how often that was."""
     end_ms, ticks = node.now_ms + for_ms, 0
     while (due_ms := node.machine.next_deadline_ms()) is not None and due_ms <= end_ms:
         node.now_ms, ticks = max(node.now_ms, due_ms), ticks + 1
         node.tick()
-        assert ticks <= 1 + for_ms // compaction.SLICE_MS
+        assert ticks <= 1 + for_ms // least_ms
     return ticks
 
 
@@ -54,3 +55,45 @@ def test_the_blocks_of_a_backlog_are_compacted_rarely_but_even_if_it_never_drain
     assert run_timers(node, compaction.CHECKPOINT_MS - 1) == 0
     assert run_timers(node, MINUTE_MS) == 1
     assert not node.table("block_references")
+
+
+def test_a_deleted_job_leaves_a_live_block_in_the_next_slice_despite_a_backlog(node: Node) -> None:
+    session = node.open_session(ttl_ms=60 * MINUTE_MS)
+    leased = node.run(session, 40)
+    ack = ack_command(leased.token, leased.executions[:20])
+    ack.blocks[0].results.extend([b"secret", b"secret" * 100, *[b"kept"] * 18])
+    node.do(ack)
+    fail = command_pb2.Fail()
+    for at, execution in enumerate(leased.executions[20:]):
+        error = "kept" if at else "secret" * 100
+        fail.failures.add(token=leased.token, execution=execution, error=error, permanent=True)
+    node.do(fail)
+    node.create(3_000)
+    node.fire(limit=3_000)
+    node.lease(session, limit=600)
+    assert run_timers(node, compaction.SLICE_MS) == 1
+    for at in (0, 1, 20):
+        node.do(command_pb2.DeleteJob(job=leased.jobs[at]))
+    assert "secret" in str(node.dump())
+    run_timers(node, compaction.SLICE_MS)
+    assert "secret" not in str(node.dump())
+    assert len(node.table("results")) == 18
+
+
+def test_a_pass_speeds_up_to_keep_its_deadline(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(blocks, "MOST_EXECUTIONS", 2)
+    monkeypatch.setattr(repacking, "FEWEST_EXECUTIONS", 0)
+    monkeypatch.setattr(compaction, "SLICE_RECORDS", 64 * compaction.BLOCKS_PER_SLICE)
+    monkeypatch.setattr(compaction, "PASS_MS", 1_000)
+    leased = node.run(node.open_session(ttl_ms=60 * MINUTE_MS), 200)
+    ack = ack_command(leased.token, leased.executions)
+    ack.blocks[0].results.extend([b"secret", b"kept"] * 100)
+    node.do(ack)
+    node.batch(*(command_pb2.DeleteJob(job=job) for job in leased.jobs[2::2]))
+    node.tick()
+    # The pass is already beyond this job's block.
+    node.do(command_pb2.DeleteJob(job=leased.jobs[0]))
+    node.machine.commit()
+    node.reopen()
+    assert run_timers(node, 2 * compaction.PASS_MS, compaction.LEAST_SLICE_MS) == 25
+    assert "secret" not in str(node.dump())

@@ -1,0 +1,204 @@
+"""Reads, appends, rewrites and frees execution blocks (blocks.py), with the values that lie apart (values.py).
+
+    block_references: block u64 -> the number of its records that still have a pointer u64
+
+A block has a row there only while it holds *garbage*: records of executions that have since changed or been deleted.
+The block is deleted with its last reference. If some executions stay, `compact` rewrites it without the garbage.
+
+A changed pointer first goes into a log, which a checkpoint later merges into the pointer pages (pointers.py). The
+execution's old record becomes garbage only at that checkpoint. Invariant: no entry of the log points to a block with
+garbage, because the blocks that the log points to were all written after the last checkpoint.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints
+from raftsched.store.environment import Reads
+from raftsched.store.executions import blocks, values
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.blocks import ExecutionBlock
+from raftsched.store.executions.pointers import STATUS_BITS, Pointers
+from raftsched.store.executions.values import Reference
+from raftsched.store.writer import Writer
+
+# A stored result of up to this size stays in its block, and so do the packed errors of a whole block.
+INLINE_RESULT_BYTES, INLINE_ERRORS_BYTES = 64, 512
+# The work of a slice is counted in records. Rewriting a block has this fixed cost, and so many bytes count as a record.
+BLOCK_COST, BYTES_PER_RECORD = 64, 512
+
+# So much of a large row is on its first page.
+_FIRST_PAGE_BYTES = 4_080
+_CACHED_BLOCKS = 24
+
+
+class BlockReader:
+    """Reads only the needed parts of a block, even of one from level 4, which contains all its results."""
+
+    def __init__(self, reads: Reads) -> None:
+        self._reads = reads
+
+    def get(self, number: int) -> ExecutionBlock:
+        """Returns a block without reading its results, or errors that lie apart."""
+        value = self._part(number, 0, _FIRST_PAGE_BYTES)
+        if len(value) == _FIRST_PAGE_BYTES and (needed := blocks.bytes_before_results(value)) > len(value):
+            value += self._part(number, len(value), needed)
+        # Consecutive reads often need the same few blocks. A cached block may be outdated by a write, so its bytes are
+        # compared.
+        cached: dict[int, ExecutionBlock] = self._reads.shared.setdefault(ExecutionBlock, {})
+        if (block := cached.get(number)) is None or block.value != value:
+            if len(cached) >= _CACHED_BLOCKS:
+                cached.clear()
+            block = cached[number] = ExecutionBlock(value)
+        return block
+
+    def with_errors(self, block: ExecutionBlock) -> ExecutionBlock:
+        """Reads the block's errors if they lie apart, so that it can return tails."""
+        if block.errors_reference and block.packed_errors is None:
+            block.packed_errors = values.read(self._reads, block.errors_reference)
+        return block
+
+    def rows(self, number: int, execution_keys: Sequence[bytes]) -> list[bytes]:
+        block = self.get(number)
+        if block.errors_reference and any(map(block.has_tail, execution_keys)):
+            self.with_errors(block)
+        return list(map(block.row, execution_keys))
+
+    def result(self, number: int, execution_key: bytes) -> bytes:
+        """Returns a stored result, or its Reference."""
+        block = self.get(number)
+        start, stop, is_reference = block.result_place(block.position(execution_key))
+        found = self._between(number, block, start, stop)
+        return Reference(found) if is_reference else found
+
+    def result_bytes(self, number: int, execution_key: bytes) -> int:
+        block = self.get(number)
+        start, stop, is_reference = block.result_place(block.position(execution_key))
+        return Reference(self._between(number, block, start, stop)).value_bytes if is_reference else stop - start
+
+    def results(self, number: int, block: ExecutionBlock) -> list[bytes]:
+        """Returns the stored result, or its Reference, of each of the block's executions."""
+        return block.results(self._between(number, block, 0, block.size_bytes))
+
+    def _between(self, number: int, block: ExecutionBlock, start: int, stop: int) -> bytes:
+        return block.value[start:stop] if stop <= len(block.value) else self._part(number, start, stop)
+
+    def _part(self, number: int, start: int, stop: int) -> bytes:
+        found = self._reads.get_part(self._reads.tables.execution_blocks, keys.pack_id(number), start, stop)
+        if found is None:
+            raise StoreCorrupt(f"block {number} of the executions is missing")
+        return found
+
+
+class BlockWriter(BlockReader):
+    """Changes blocks, on the core thread. It reads the pointers, but never changes them."""
+
+    def __init__(self, writer: Writer, pointers: Pointers) -> None:
+        super().__init__(writer)
+        self._writer = writer
+        self._pointers = pointers
+        self._table, self._references = writer.tables.execution_blocks, writer.tables.block_references
+
+    @property
+    def newest(self) -> int:
+        cursor = self._writer.cursor(self._table)
+        return keys.unpack_id(cursor.key()) if cursor.last() else 0
+
+    def append(self, batch: ExecutionBatch, results: Sequence[bytes], *, after: int) -> Ints:
+        """Writes new blocks, with numbers above `after` and all others. Returns the executions' new pointers."""
+        pointers, start = batch["status"], 0
+        for number, (part, errors) in enumerate(self._split(batch, results), max(after, self.newest) + 1):
+            stop = start + len(part)
+            self.put(number, part, results[start:stop], errors)
+            pointers[start:stop] += number << STATUS_BITS
+            start = stop
+        return pointers
+
+    def _split(self, batch: ExecutionBatch, _results: Sequence[bytes]) -> Iterable[tuple[ExecutionBatch, bytes]]:
+        return blocks.split(batch)
+
+    def put(self, number: int, batch: ExecutionBatch, results: Sequence[bytes], errors: bytes) -> None:
+        """Writes a block. `results` is empty or parallel to `batch`, and `errors` is from `blocks.pack_errors`."""
+        if results:
+            results = values.store_large(self._writer, results, INLINE_RESULT_BYTES)
+        if errors:
+            (errors,) = values.store_large(self._writer, [errors], INLINE_ERRORS_BYTES)
+        self._writer.put(self._table, keys.pack_id(number), blocks.pack(batch, results, errors))
+
+    def delete(self, number: int, block: ExecutionBlock) -> None:
+        key = keys.pack_id(number)
+        self._writer.delete(self._references, key)
+        self._writer.delete(self._table, key)
+        self._delete_errors(block)
+
+    def _delete_errors(self, block: ExecutionBlock) -> None:
+        if block.errors_reference:
+            values.delete(self._writer, [block.errors_reference])
+
+    def delete_results(self, ids: Ints) -> None:
+        """Deletes the results that these executions have apart. The executions must be deleted next."""
+        if not self._writer.has_rows(self._writer.tables.execution_values):
+            return
+        references = []
+        for number, positions in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS):
+            if number and (block := self.get(number)).has_result_references:
+                whole = self._between(number, block, 0, block.size_bytes)
+                places = map(block.result_place, block.positions(ids[positions]).tolist())
+                references += [Reference(whole[start:stop]) for start, stop, is_reference in places if is_reference]
+        values.delete(self._writer, references)
+
+    def unreference(self, dropped: Ints) -> None:
+        """Turns the records of these former pointers into garbage."""
+        counts = arrays.counts_by_value(dropped >> STATUS_BITS)
+        block_keys = list(map(keys.pack_id, counts))
+        references = self._writer.get_each(self._references, block_keys)
+        for (number, count), key, stored in zip(counts.items(), block_keys, references, strict=True):
+            if stored and keys.unpack_id(stored) > count:
+                self._writer.put(self._references, key, keys.pack_id(keys.unpack_id(stored) - count))
+                continue
+            block = self.get(number)
+            if stored or block.count == count:
+                self.delete(number, block)
+            else:
+                self._writer.put(self._references, key, keys.pack_id(block.count - count))
+
+    def live_positions(self, number: int, block: ExecutionBlock) -> Sequence[int]:
+        """Returns the positions of the records that are not garbage."""
+        if self._writer.get(self._references, keys.pack_id(number)) is None:
+            return range(block.count)
+        found: list[int] = (self._pointers.in_pages(block.ids) >> STATUS_BITS == number).nonzero()[0].tolist()
+        return found
+
+    def compact(self, limit: int, after: int = 0) -> int | None:
+        """Rewrites the blocks with garbage whose numbers follow `after`, for the work of about `limit` records.
+
+        Returns the number after which to continue, or None if no such block is left.
+        """
+        while (cursor := self._writer.cursor(self._references)).set_range(keys.pack_id(after + 1)):
+            if limit <= 0:
+                return after
+            limit -= self.rewrite(after := keys.unpack_id(cursor.key()))
+        return None
+
+    def rewrite(self, number: int) -> int:
+        """Rewrites a block without its garbage, and with its large values apart. Returns the work, in records."""
+        block = self.with_errors(self.get(number))
+        kept = self.live_positions(number, block)
+        batch, results = block.executions(arrays.ints(kept)), self._results_to_keep(number, block)
+        self._delete_errors(block)
+        self.put(number, batch, [results[at] for at in kept], blocks.pack_errors(batch))
+        self._writer.delete(self._references, keys.pack_id(number))
+        return self._rewrite_cost(block)
+
+    def _results_to_keep(self, number: int, block: ExecutionBlock) -> list[bytes]:
+        results = self.results(number, block)
+        if block.largest_result_bytes > INLINE_RESULT_BYTES:
+            # The pointer log may have outdated a record of level 4. Nobody would own its result, if that moved apart.
+            for at in (self._pointers.get_many(block.ids) >> STATUS_BITS != number).nonzero()[0].tolist():
+                results[at] = b""
+        return results
+
+    def _rewrite_cost(self, block: ExecutionBlock) -> int:
+        apart_bytes = block.errors_reference.value_bytes if block.errors_reference else 0
+        return BLOCK_COST + block.count + (block.size_bytes + apart_bytes) // BYTES_PER_RECORD
