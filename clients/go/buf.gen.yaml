@@ -9,10 +9,11 @@ managed:
 inputs:
   - directory: ../../proto
     paths: [../../proto/raftsched/v1]
+# go.mod pins both plugins. `go tool` would ignore the build flags in GOFLAGS, and compile their dependencies again.
 plugins:
-  - local: [go, tool, protoc-gen-go]
+  - local: [go, run, google.golang.org/protobuf/cmd/protoc-gen-go]
     out: raftschedv1
     opt: module=raftsched/raftschedv1
-  - local: [go, tool, protoc-gen-go-grpc]
+  - local: [go, run, google.golang.org/grpc/cmd/protoc-gen-go-grpc]
     out: raftschedv1
     opt: module=raftsched/raftschedv1
