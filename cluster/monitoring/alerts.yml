@@ -53,9 +53,27 @@ groups:
           summary: "Synced writes on {{ $labels.instance }} take more than 100 ms."
           description: "Give the data directory a faster disk, or a disk of its own."
 
+      - alert: RaftschedRetentionExceedsDisk
+        expr: last_over_time(raftsched_disk_full_in_seconds[10m]) and last_over_time(raftsched_disk_filling[10m]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state will fill the disk of {{ $labels.instance }} in {{ $value | humanizeDuration }}."
+          description: "`raftsched cluster status` names the retention that would fit."
+
+      - alert: RaftschedSizeBudgetUnmet
+        expr: max by (job) (last_over_time(raftsched_size_budget_unmet[10m])) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state stays larger than its size budget."
+          description: "`raftsched cluster status` says what takes the space."
+
+      # This rule also sees other programs. It waits until room is scarce, since it cannot know when a growth will end.
       - alert: RaftschedDiskFillingUp
         expr: |
-          predict_linear(raftsched_disk_room_bytes[1h], 4 * 3600) < last_over_time(raftsched_disk_reserve_bytes[10m])
+          predict_linear(raftsched_disk_room_bytes[10m], 4 * 3600) < last_over_time(raftsched_disk_reserve_bytes[10m])
+          and last_over_time(raftsched_disk_room_bytes[10m]) < 4 * last_over_time(raftsched_disk_reserve_bytes[10m])
         for: 15m
         labels: {severity: warning}
         annotations:

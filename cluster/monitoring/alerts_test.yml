@@ -72,13 +72,48 @@ tests:
       - {expr: *SlowDisk, eval_time: 12m, exp_samples: [{value: 1}]}
       - {expr: *SlowDisk, eval_time: 25m, exp_samples: []}
 
+  - name: RaftschedRetentionExceedsDisk
+    interval: 1m
+    input_series:
+      - series: raftsched_disk_filling{job="raftsched", instance="a"}
+        values: 1x20 0x9
+      - series: raftsched_disk_full_in_seconds{job="raftsched", instance="a"}
+        values: 9000x30
+    promql_expr_test:
+      - expr: &RetentionExceedsDisk count(ALERTS{alertname="RaftschedRetentionExceedsDisk", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - {expr: *RetentionExceedsDisk, eval_time: 5m, exp_samples: [{value: 1}]}
+      - {expr: *RetentionExceedsDisk, eval_time: 22m, exp_samples: []}
+
+  - name: RaftschedSizeBudgetUnmet
+    interval: 1m
+    input_series:
+      - series: raftsched_size_budget_unmet{job="raftsched", instance="a"}
+        values: 1x20 0x9
+    promql_expr_test:
+      - expr: &SizeBudgetUnmet count(ALERTS{alertname="RaftschedSizeBudgetUnmet", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - {expr: *SizeBudgetUnmet, eval_time: 15m, exp_samples: [{value: 1}]}
+      - {expr: *SizeBudgetUnmet, eval_time: 22m, exp_samples: []}
+
   - name: RaftschedDiskFillingUp
     interval: 1m
     input_series:
       - series: raftsched_disk_room_bytes{job="raftsched", instance="a"}
         values: 2000-10x30 1700x90
       - series: raftsched_disk_reserve_bytes{job="raftsched", instance="a"}
-        values: 100x120
+        values: 500x120
+      # One import, and a log that grows to its bound on a large disk.
+      - series: raftsched_disk_room_bytes{job="raftsched", instance="b"}
+        values: 9000 1500x119
+      - series: raftsched_disk_reserve_bytes{job="raftsched", instance="b"}
+        values: 500x120
+      - series: raftsched_disk_room_bytes{job="raftsched", instance="c"}
+        values: 9000-200x15 6000x104
+      - series: raftsched_disk_reserve_bytes{job="raftsched", instance="c"}
+        values: 500x120
     promql_expr_test:
       - expr: &DiskFillingUp count(ALERTS{alertname="RaftschedDiskFillingUp", alertstate="firing"})
         eval_time: 10m

@@ -64,13 +64,35 @@ tests:
         eval_time: 41m
         exp_samples: [{value: 12}]
 
+  - name: RaftschedRetentionExceedsDisk
+    interval: 1m
+    input_series:
+      - series: raftsched_disk_filling{job="raftsched", instance="a"}
+        values: 1x30 stale _x6 1x5
+      - series: raftsched_disk_full_in_seconds{job="raftsched", instance="a"}
+        values: 9000x30 stale _x6 9000x5
+    promql_expr_test:
+      - expr: sum_over_time(count(ALERTS{alertname="RaftschedRetentionExceedsDisk", alertstate="firing"})[11m30s:1m])
+        eval_time: 41m
+        exp_samples: [{value: 12}]
+
+  - name: RaftschedSizeBudgetUnmet
+    interval: 1m
+    input_series:
+      - series: raftsched_size_budget_unmet{job="raftsched", instance="a"}
+        values: 1x30 stale _x6 1x5
+    promql_expr_test:
+      - expr: sum_over_time(count(ALERTS{alertname="RaftschedSizeBudgetUnmet", alertstate="firing"})[11m30s:1m])
+        eval_time: 41m
+        exp_samples: [{value: 12}]
+
   - name: RaftschedDiskFillingUp
     interval: 1m
     input_series:
       - series: raftsched_disk_room_bytes{job="raftsched", instance="a"}
         values: 2000-10x30 stale _x6 1620-10x5
       - series: raftsched_disk_reserve_bytes{job="raftsched", instance="a"}
-        values: 100x30 stale _x6 100x5
+        values: 500x30 stale _x6 500x5
     promql_expr_test:
       - expr: sum_over_time(count(ALERTS{alertname="RaftschedDiskFillingUp", alertstate="firing"})[11m30s:1m])
         eval_time: 41m

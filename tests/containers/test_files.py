@@ -7,6 +7,7 @@ import yaml
 
 from raftsched.cli.node.command import node
 from raftsched.cli.node.variables import unknown_variables
+from raftsched.model.retention import INITIAL_BUDGET_PERCENT
 from raftsched.version import VERSION
 from tests.containers.tools import CHART, DOCKERFILE, compose_services, instructions, output_of, rendered, tools
 
@@ -48,6 +49,12 @@ def test_nodes_listen_on_ipv6_too_unless_the_image_is_too_old() -> None:
         assert (settings["RAFTSCHED_LISTEN"], settings["RAFTSCHED_HTTP_LISTEN"]) == ("[::]:7100", "[::]:8100")
     old = variables(rendered({"image": {"tag": "0.3.0"}})["StatefulSet"])
     assert old["RAFTSCHED_HTTP_LISTEN"] == "0.0.0.0:8100"
+
+
+def test_the_chart_sets_a_size_budget_that_only_a_new_cluster_adopts() -> None:
+    given = variables(rendered(FULL)["StatefulSet"])
+    assert given["RAFTSCHED_RETENTION_INITIAL_MAX_SIZE"] == f"{INITIAL_BUDGET_PERCENT}%"
+    assert "RAFTSCHED_RETENTION_MAX_SIZE" not in given
 
 
 def test_a_worker_gets_its_own_token_and_no_other_secret() -> None:

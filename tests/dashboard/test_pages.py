@@ -26,7 +26,7 @@ VIEWS = {
     "queues/mail": ["Retrying", "Scheduled", "attempts failed since", "The latest mean"],
     "workers": ["worker-1", "9 handlers"],
     "limits": ["1 of 1, full", "50/s"],
-    "nodes": ["Leader", "Serving"],
+    "nodes": ["Leader", "Serving", "The state takes"],
     "changes?action=job.pause": ["weekly-digest", "Waiting for the new template"],
 }
 

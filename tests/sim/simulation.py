@@ -9,14 +9,14 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from unittest import mock
 
 from raftsched.dispatch import tick_loop
 from raftsched.model import levels
-from raftsched.model.retention import RetentionSettings
+from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
 from tests.sim.actors import deployments
 from tests.sim.actors.access_admin import AccessAdmin
@@ -150,7 +150,9 @@ class Settings:
             bad_workers=rng.randint(0, 2),
             round_us=rng.choice((ROUND_US, (300, 3_000), (1_000, 8_000), (1_000, 8_000))),
             worker_reach=rng.choice((0, 0, 1, 2)),
-            retention=RetentionSettings(age_ms=0, request_id_age_ms=0) if corrected else _drawn_retention(rng),
+            retention=RetentionSettings(age_ms=0, request_id_age_ms=0)
+            if corrected
+            else _with_budget(_drawn_retention(rng), seed),
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
             replace_margin_ms=rng.choice((4_000, 4_000, tick_loop.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25 or has_blocks,
@@ -167,6 +169,12 @@ class Settings:
             has_namespaces=rng.random() < 0.4 and seed % 20 != 19 and not corrected,
             favoured=("_create_due",) if rng.random() < 0.3 and seed % 20 != 19 else (),
         )
+
+
+def _with_budget(retention: RetentionSettings, seed: int) -> RetentionSettings:
+    """Gives every fourth seed a size budget, which the state exceeds always or from some time on."""
+    budget = SizeBudget(1 if seed % 8 == 2 else 300_000)
+    return replace(retention, max_size=budget, min_age_ms=3_000) if seed % 4 == 2 else retention
 
 
 def _drawn_retention(rng: random.Random) -> RetentionSettings:

@@ -17,7 +17,7 @@ from raftsched.store.meta import eviction_rows
 
 # The executions that each cursor of a slice examines: at least, usually at most, and when eviction is behind.
 LEAST_LIMIT, LIMIT, BEHIND_LIMIT = 200, 1_000, 4_000
-# A slice ends once it has removed this many bytes of payloads and results.
+# A slice ends once it has removed this many bytes of rows, payloads and results.
 SLICE_BYTES = 32 << 20
 # Eviction is *behind* while the state exceeds its budget by more than this fraction.
 TOLERANCE = 0.02

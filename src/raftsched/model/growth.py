@@ -1,6 +1,6 @@
 """Forecasts when a disk will be full, from samples of the state's size. node/disk_forecast.py takes the samples.
 
-Growth counts only if it shows in each of three consecutive periods, so a single import is no trend. Several lengths of
+Growth counts only if it is about even over three consecutive periods, so a single import is no trend. Several lengths of
 period are tried, to see a sudden flood as well as a nightly batch. Each part of the state is projected separately,
 because its growth ends when its retention sets in.
 """
@@ -125,27 +125,40 @@ def _rate(first: Sample, last: Sample, part: Part) -> float:
 def _trend(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, bound: Bound) -> _Trend:
     """`ends` are the samples that delimit the periods."""
     now = ends[-1]
-    rate = min(_rate(ends[0], now, part), 2 * min(_rate(*period, part) for period in pairwise(ends)))
-    if rate <= 0:
+    rate, least = _rate(ends[0], now, part), min(_rate(*period, part) for period in pairwise(ends))
+    if rate <= 0 or least < rate / 2 or _has_stopped(samples, ends, part, rate):
         return _Trend()
     left = max(0, bound.most_bytes - now.sizes[part])
-    if bound.age_ms and _outlives(samples, ends, part, bound.age_ms, rate):
+    if (lasted_ms := _lasted_ms(samples, ends, part, bound.age_ms, rate)) is None:
         return _Trend(rate, left)
-    since = (_latest_until(samples, now.time_ms - bound.age_ms) if bound.age_ms else None) or samples[0]
-    lasted_ms = min(max(_rate(since, now, part) / rate, 0), 1) * (now.time_ms - since.time_ms)
     return _Trend(rate, min(left, rate * max(0, bound.age_ms - lasted_ms)) if bound.age_ms else left, lasted_ms)
 
 
-def _outlives(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, age_ms: int, rate: float) -> bool:
-    """Whether the growth had begun a whole retention age before the latest period, so that retention cannot end it.
+def _has_stopped(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, rate: float) -> bool:
+    """Whether the growth pauses now, although the middle period had no such pause. A long import ends like that."""
+    gaps = list(pairwise(one for one in samples if ends[1].time_ms <= one.time_ms <= ends[2].time_ms))
+    recent = _latest_until(samples, ends[-1].time_ms - max(last.time_ms - first.time_ms for first, last in gaps))
+    return _rate(recent or ends[0], ends[-1], part) < rate / 8 <= min(_rate(*gap, part) for gap in gaps)
 
-    Dead letters and a backlog grow like that.
+
+def _lasted_ms(samples: Sequence[Sample], ends: Sequence[Sample], part: Part, age_ms: int, rate: float) -> float | None:
+    """Returns how long the part would have needed, at `rate`, for what it has gained since its growth began.
+
+    Returns None if the growth had lasted for a whole retention age before the latest period. Retention then cannot end
+    it, as with dead letters or a backlog.
     """
-    last = _latest_until(samples, ends[-2].time_ms - age_ms)
-    first = last and _latest_until(samples, last.time_ms - (ends[-1].time_ms - ends[-2].time_ms))
-    if first is None or last is None:
-        return False
-    return min(_rate(first, last, part), _rate(last, ends[-1], part)) >= rate / 2
+    last, lasted_ms = ends[-1], 0.0
+    stride_ms = max(ends[-1].time_ms - ends[-2].time_ms, age_ms // 16)
+    while last is not samples[0]:
+        first = _latest_until(samples, last.time_ms - stride_ms) or samples[0]
+        share = min(max(_rate(first, last, part) / rate, 0), 1)
+        lasted_ms += share * (last.time_ms - first.time_ms)
+        if share < 1 / 4:
+            break
+        if age_ms and last.time_ms <= ends[-2].time_ms - age_ms:
+            return None
+        last = first
+    return lasted_ms
 
 
 def _project(seen: Forecast, trends: Mapping[Part, _Trend], room: int) -> Forecast:

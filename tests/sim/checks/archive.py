@@ -35,12 +35,12 @@ class Archive:
         self._kept.setdefault(job, set()).add(execution)
         self._began.setdefault(job, []).append(execution)
 
-    def reclaimed(self, context: ApplyContext, table: object, numbers: Sequence[bytes]) -> None:
+    def reclaimed(self, context: ApplyContext, table: object, numbers: Sequence[bytes], *, is_eviction: bool) -> None:
         """Checks and archives the rows that retention is about to remove."""
         tables, writer = context.tables, context.writer
         if table is tables.executions:
             for number, value in context.executions.get_many(numbers):
-                self._execution(context, keys.unpack_id(number), rows.ExecutionRow.unpack(value))
+                self._execution(context, keys.unpack_id(number), rows.ExecutionRow.unpack(value), is_eviction)
             return
         if table is tables.jobs:
             for number, value in job_table.get_many(writer, numbers):
@@ -68,13 +68,15 @@ class Archive:
 
     # --- what retention may remove ----------------------------------------------------------------------------------
 
-    def _execution(self, context: ApplyContext, number: int, row: rows.ExecutionRow) -> None:
+    def _execution(self, context: ApplyContext, number: int, row: rows.ExecutionRow, is_eviction: bool) -> None:
         now_ms, kept = context.now_ms, self._kept[row.job]
         if row.status not in _OVER:
             raise Violation(f"execution {number} is {row.status}, and was removed")
         if row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
             raise Violation(f"execution {number} is a dead letter that waits for its replay, and was removed")
-        age_ms, most = self._retention_of(context, row.job)
+        if is_eviction and (row.status != ExecutionState.SUCCEEDED or self.settings.max_size is None):
+            raise Violation(f"execution {number} is {row.status}, and was evicted for {self.settings.max_size}")
+        age_ms, most = (self.settings.min_age_ms, 0) if is_eviction else self._retention_of(context, row.job)
         # The worker reports the end time, so the lease time is the only safe lower bound. A time in the future predates
         # a clock rewind, and counts as the time of the rewind.
         began_ms = max(context.rewind.to_ms if at_ms > now_ms else at_ms for at_ms in (row.fired_ms, row.leased_ms))

@@ -4,7 +4,8 @@ It sees every applied entry, Raft message and step of every node, and checks the
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -19,10 +20,12 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
+from raftsched.store.content import content_hash
 from raftsched.store.earlier import groups
 from raftsched.store.environment import Store
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.image import Image
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
 from tests.sim.checks import dedup_watch
@@ -108,6 +111,8 @@ class Witness:
     def __init__(self, timeline: Timeline) -> None:
         self._timeline = timeline
         self.nodes: Sequence[Node] = ()
+        # The index and the content hash of each state when a snapshot of it began.
+        self.snapshot_contents: set[tuple[int, tuple[bytes, int]]] = set()
         self.counts = Counts()
         # Called once for each entry, with the machine that applied it first.
         self.on_new_entry: Callable[[Machine, bytes], None] = lambda _machine, _entry: None
@@ -193,6 +198,10 @@ class Witness:
             self._timeline.note("applied", node, (index, term, machine.digest.hex()), show=False)
         for ended in effects.leases_ended:
             self.counts.add(f"lease ended {ended.reason}")
+
+    def state_discarded(self, node: int) -> None:
+        self._seen[node].applied_index = 0
+        self.counts.add("states discarded")
 
     def has_state_at(self, index: int, digest: bytes) -> bool:
         """Whether `digest` agrees with the digest that other nodes had at `index`."""
@@ -370,6 +379,7 @@ class SimMachine(Machine):
         self._witness = witness
         self._disk = disk
         self._command = b""
+        disk.has_state = lambda: self.applied_index > 0
         super().__init__(store, node_id=node_id)
 
     def _load(self) -> None:
@@ -417,8 +427,23 @@ class SimMachine(Machine):
         super().commit()
         self._disk.committed(self.committed_index)
 
+    @contextmanager
+    def open_snapshot(self, *, passes: int) -> Iterator[Image]:
+        with super().open_snapshot(passes=passes) as image:
+            with self._store.read() as view:
+                self._witness.snapshot_contents.add((image.index, content_hash(view)))
+            yield image
+
+    def discard(self) -> None:
+        super().discard()
+        self._disk.synced(0)
+        self._witness.state_discarded(self._node_id)
+
     def install_snapshot(self, path: Path) -> None:
         super().install_snapshot(path)
+        with self._store.read() as view:
+            if (self.applied_index, content_hash(view)) not in self._witness.snapshot_contents:
+                raise Violation(f"node {self._node_id} installs rows that no leader had at {self.applied_index}")
         self._disk.synced(self.committed_index)
         self._witness.counts.snapshots += 1
 
@@ -491,8 +516,8 @@ def _show_removal(machine: SimMachine, witness: Witness, table: object, numbers:
     context, tables = machine._context, machine._context.tables
     if machine.applied_index < witness.applied_index:
         return
-    if machine.applies == "reclaim" and table in (tables.executions, tables.jobs, tables.skipped):
-        witness.archive.reclaimed(context, table, numbers)
+    if machine.applies in ("reclaim", "evict") and table in (tables.executions, tables.jobs, tables.skipped):
+        witness.archive.reclaimed(context, table, numbers, is_eviction=machine.applies == "evict")
     elif table is tables.executions:
         witness.archive.deleted(dict(context.executions.get_many(numbers)))
 

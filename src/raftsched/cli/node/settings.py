@@ -433,14 +433,14 @@ _TABLES: dict[str, dict[str, _Reader]] = {
     "retention": {
         "max_age": _duration,
         "max_executions": _integer,
-        "max_size": _budget,
-        "initial_max_size": _budget,
-        "min_age": _duration,
         "request_ids": _duration,
         "dead_letter_quota": _integer,
         "audit_age": _duration,
         "audit_records": _integer,
         "event_age": _duration,
+        "max_size": _budget,
+        "initial_max_size": _budget,
+        "min_age": _duration,
     },
 }
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
+from raftsched.model.retention import SizeBudget
 from raftsched.state.commands import cancelled_backlog, pause_migration, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
@@ -17,11 +18,11 @@ from raftsched.state.rules.children import journal
 from raftsched.state.rules.executions import indexing, namespace_lanes
 from raftsched.state.rules.job_keys import outdating
 from raftsched.state.rules.metrics import stored_counts
-from raftsched.state.rules.retention import reindexing
+from raftsched.state.rules.retention import compaction, reindexing
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
-from raftsched.store.meta import meta_keys
+from raftsched.store.meta import eviction_rows, meta_keys
 
 # The most executions that one command moves out of each ready queue of an earlier level.
 MIGRATED_AT_ONCE = 2_000
@@ -41,6 +42,8 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     context.raise_level_to(command.level)
     context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
+    if command.level == levels.SIZE_BUDGET and (command.budget_bytes or command.budget_percent):
+        eviction_rows.put_initial_budget(context.writer, SizeBudget(command.budget_bytes, command.budget_percent))
     for begin in _MIGRATIONS.get(command.level, ()):
         begin(context)
     return Done()
@@ -84,5 +87,5 @@ _MIGRATIONS: dict[int, tuple[Callable[[ApplyContext], None], ...]] = {
     levels.LEVEL_2: (_begin_level_2,),
     levels.LEVEL_3: (retirements.begin_level, pause_migration.begin_level),
     levels.LEVEL_4: (restamp.begin_level, cancelled_backlog.begin_level, reindexing.begin, _move_backlog),
-    levels.LEVEL_5: (journal.begin_level, outdating.begin_level),
+    levels.LEVEL_5: (journal.begin_level, outdating.begin_level, compaction.begin_level),
 }

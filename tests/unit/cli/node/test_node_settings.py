@@ -84,6 +84,10 @@ def test_a_file_holds_all_settings_and_its_paths_are_relative_to_it(tmp_path: Pa
             r"unknown key 'max_agee' in \[retention\]; known are max_age, max_executions, request_ids",
         ),
         ("retention = '1d'", "retention must be a table with max_age, max_executions, request_ids"),
+        *(
+            (f"[retention]\nmax_size = {value}", "retention.max_size must be a size of at least 1 MiB")
+            for value in ("50", "'20 B'", "'95%'", "'-1%'", "'99999999TiB'")
+        ),
         ("[retention]\nmax_age = 5", "retention.max_age must be a string"),
         ("[retention]\ndead_letter_quota = '5'", "retention.dead_letter_quota must be a whole number"),
     ],

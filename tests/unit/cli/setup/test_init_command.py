@@ -28,6 +28,7 @@ def test_each_node_gets_a_directory_that_works_by_itself(tmp_path: Path) -> None
         config = node_config(read_settings_file(machine / "node.toml"))
         assert (config.listen, config.peers, config.data_dir) == (listen, peers, Path("/var/lib/raftsched"))
         assert config.auth.enforce
+        assert (config.retention.initial_max_size.percent, config.retention.max_size) == (50, None)
         assert {config.tls.key.parent, config.http.key.parent, config.cluster_secret_file.parent} == {machine}
         assert [
             (grants.role_name(one.grant.role), one.grant.namespace, one.grant.queues, one.token_sha256)

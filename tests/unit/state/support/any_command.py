@@ -336,10 +336,18 @@ class AnyCommand(AnyOrder):
 
     @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([0, 1]))
     def reclaim(self, limit: int, executions: int) -> None:
-        """Runs retention, and updates the model. A finished job may be removed with its last execution."""
-        reclaim = command_pb2.Reclaim(limit=limit, age_ms=900_000, executions=executions, request_id_age_ms=100_000_000)
+        self._remove_history(
+            command_pb2.Reclaim(limit=limit, age_ms=900_000, executions=executions, request_id_age_ms=100_000_000)
+        )
+
+    @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([1, 1_000]))
+    def evict(self, limit: int, executions: int) -> None:
+        self._remove_history(command_pb2.Evict(limit=limit, executions=executions, value_bytes=1_000))
+
+    def _remove_history(self, command: command_pb2.Reclaim | command_pb2.Evict) -> None:
+        """Applies the command, and updates the model. A finished job may be removed with its last execution."""
         dead, skipped = self.node.table("dead_letters"), self.node.table("skipped")
-        self.node.do(reclaim)
+        self.node.do(command)
         assert self.node.table("dead_letters") == dead, "nobody has replayed or deleted them"
         kept = {keys.unpack_id(key) for key, _ in self.node.table("executions")}
         gone = [execution for execution in self.states if execution not in kept]

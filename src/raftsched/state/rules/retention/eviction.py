@@ -88,7 +88,7 @@ class Eviction:
             and end_ms(context, execution_key, execution_row) <= self._old_until_ms
             and not readers.need(execution_key, execution_row)
         ):
-            self._count(execution_key, execution_row, takes_job=is_newest)
+            self._count(execution_key, execution_row, job_row if is_newest else b"")
             removal.remove(job, execution_key, execution_row)
         elif is_newest or removal.is_stepped_over(job, execution_key):
             return
@@ -97,9 +97,10 @@ class Eviction:
         if job in removal.jobs_with_waiters:
             expiry.wake(context, job, keys.unpack_id(execution_key), Awaited.OLDER)
 
-    def _count(self, execution_key: bytes, execution_row: bytes, *, takes_job: bool) -> None:
+    def _count(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> None:
+        """`job_row` is empty if the job stays."""
         self.removed += 1
         self.latest_fired_ms = max(self.latest_fired_ms, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS))
-        self._removed_bytes += self._context.executions.result_bytes(execution_key)
-        if takes_job or execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
+        self._removed_bytes += len(execution_row) + len(job_row) + self._context.executions.result_bytes(execution_key)
+        if job_row or execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
             self._removed_bytes += int.from_bytes(execution_row[rows.EXECUTION_PAYLOAD_BYTES])
