@@ -34,6 +34,7 @@ from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.dependencies import instances, work_queue
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
+from tests.snapshots import write_snapshot
 from tests.unit.api.support import LocalCore
 
 ADDRESS = "in-process:1"
@@ -149,7 +150,7 @@ class Node(LocalCore):
         """Yields a node with the same state, for commands whose effects are discarded."""
         path = self.path / "copy"
         (path / "state").mkdir(parents=True)
-        self.machine.snapshot_to(path / "state" / "data.mdb")
+        write_snapshot(self.machine, path / "state" / "data.mdb")
         other = Node(path)
         other.now_ms, other._requests = self.now_ms, self._requests
         try:

@@ -36,6 +36,8 @@ class PeerView:
     # How far the member is behind with its workers, and whether it is their bottleneck; see load.py.
     worker_delay_ms: int = 0
     is_overloaded: bool = False
+    # Why the member cannot send or receive a snapshot, as a phrase that follows its name; "" if it can.
+    snapshot_problem: str = ""
     # The member's disk and its forecast, or None if it has reported none.
     disk: DiskOutlook | None = field(default=None, hash=False)
 

@@ -31,6 +31,7 @@ from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.environment import EngineEnvironment
 from raftsched.node.readiness import STALLED_AFTER_S
+from raftsched.node.snapshot_room import find_room
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.tcp_peers import TcpPeers
@@ -484,6 +485,7 @@ class Core:
             verify_background=ThreadBackground(wake, name="raftsched-verify"),
             verify_cpu_fraction=VERIFY_CPU_FRACTION,
             measure_disk=measure_disk,
+            find_room=lambda needed_bytes: find_room(self._config.data_dir, needed_bytes),
             credential_status=self._credential_status,
         )
         self._take_engine(Engine(self._config, environment))

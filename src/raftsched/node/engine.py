@@ -125,6 +125,7 @@ class Engine:
                 log_keep_entries=config.log_keep_entries or LOG_KEEP_ENTRIES,
                 log_window=None if config.log_keep_entries else LogWindow(),
                 snapshot_dir=config.data_dir / "snapshots",
+                snapshot_chunk_bytes=environment.snapshot_chunk_bytes,
                 new_cluster=config.new_cluster,
                 bootstrap_wait_ms=config.bootstrap_wait_ms,
             ),
@@ -135,6 +136,7 @@ class Engine:
             rng=environment.rng,
             on_effects=self._on_effects,
             background=environment.snapshot_background,
+            find_room=environment.find_room,
         )
         self.disk_watch = DiskWatch(
             node_id=config.node_id,
@@ -266,6 +268,8 @@ class Engine:
             self._reports.report_at_once()
         if disk := self.disk_watch.reading:
             self.replica.set_spare_disk_bytes(disk.free - 2 * disk.reserve)
+            if disk.free < disk.reserve:
+                self.replica.on_low_disk()
         self._reports.send_overdue(now_s)
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.poll(now_s), self._clock_rewinder.poll(now_s), self._alerts.poll(now_s)]
@@ -289,16 +293,26 @@ class Engine:
         if outlook := self._forecaster.poll(disk, self._notes.budget, now_ms=self.clock.wall_ms(), now_s=now_s):
             self._notes.disks[self._config.node_id] = outlook
 
-    def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
+    def submit(
+        self,
+        command: command_pb2.Command,
+        ops: int,
+        on_result: OnResult,
+        *,
+        timeout_s: float = 5.0,
+        may_defer: bool = False,
+    ) -> None:
         """Proposes `command`, which costs `ops` operations to apply, and retries until it has a result or times out.
 
-        `on_result` is called once, in a later poll or before this returns.
+        `on_result` is called once, in a later poll or before this returns. For `may_defer`, see `PendingTable`.
         """
         if self._diverged or self._closing:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))
             return
         command.clock_epoch = self.machine.rewind.epoch
-        self._pending.submit(command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s)
+        self._pending.submit(
+            command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s, may_defer=may_defer
+        )
 
     def _submit_chore(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0
@@ -319,7 +333,7 @@ class Engine:
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
         elif self._diverged or self._closing or not self.rounds.add(Proposal(command, ops, on_result), timeout_s):
-            self.submit(command, ops, on_result, timeout_s=timeout_s)
+            self.submit(command, ops, on_result, timeout_s=timeout_s, may_defer=True)
 
     @property
     def _is_leaderless(self) -> bool:
@@ -429,8 +443,8 @@ class Engine:
             use_level(self.rounds, self._level)
 
     def _detect_snapshot(self) -> None:
-        if self.machine.applied_index > self._watched_index:
-            # The applied index has advanced although no entry was applied, so a snapshot was installed. The digests
+        if self.machine.applied_index != self._watched_index:
+            # The applied index has changed although no entry was applied, so the state was replaced. The digests
             # that were recorded for comparison with the peers do not describe the new state.
             self._watched_index = self.machine.applied_index
             self._divergence.restarted_from_snapshot()
@@ -473,6 +487,7 @@ class Engine:
             budget=self._notes.budget if self.replica.is_leader else None,
             ports=own_ports(self._config, credentials),
             secret_ids=credentials.secret_ids,
+            snapshot_problem=self.replica.snapshot_problem,
             worker_delay_ms=self.rounds.delay_ms(),
             is_overloaded=self.rounds.load.is_overloaded(now_s),
             worker_slots=self.rounds.planner.worker_slots() if self._notes.has_recent_overload(now_s) else None,

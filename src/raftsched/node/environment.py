@@ -13,7 +13,8 @@ from raftsched.model.levels import Release
 from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import Measure
 from raftsched.raft.background import InlineBackground
-from raftsched.raft.ports import Background, Clock, PeerTransport
+from raftsched.raft.config import MIB
+from raftsched.raft.ports import Background, Clock, FindRoom, PeerTransport
 from raftsched.state.results import LeaseEnded
 from raftsched.version import VERSION
 
@@ -47,5 +48,7 @@ class EngineEnvironment:
     verify_cpu_fraction: float = 1.0
     # Measures the node's disk. None: the disk is never considered low.
     measure_disk: Measure | None = None
+    find_room: FindRoom = lambda _bytes: None
+    snapshot_chunk_bytes: int = MIB
     release: Release = field(default=Release(VERSION))
     credential_status: Callable[[], CredentialStatus] = CredentialStatus

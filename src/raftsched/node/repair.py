@@ -5,6 +5,7 @@ and acknowledgements, so it stays if it is intact, and the node keeps its vote. 
 quorum until it has recovered (raft/recovery.py).
 """
 
+import os
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -23,6 +24,7 @@ from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
 
 LOG, STATE, SNAPSHOTS = "log", "state", "snapshots"
+SET_ASIDE_PREFIX = "damaged-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +71,11 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     if not present:
         corruption_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
-    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())
+    prefix = time.strftime(f"{SET_ASIDE_PREFIX}%Y%m%dT%H%M%SZ-", time.gmtime())
     directory = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
+    # After a repair as root, the node's own user must be able to delete the state to gain space (snapshot_room.py).
+    if os.geteuid() == 0:
+        os.chown(directory, data_dir.stat().st_uid, data_dir.stat().st_gid)
     for name in present:
         # A rename within one file system is atomic.
         (data_dir / name).rename(directory / name)

@@ -148,6 +148,7 @@ class _Note(NamedTuple):
     worker_delay_ms: int = 0
     is_overloaded: bool = False
     worker_slots: report_pb2.WorkerSlots | None = None
+    snapshot_problem: str = ""
 
 
 class PeerNotes:
@@ -178,6 +179,7 @@ class PeerNotes:
             report.worker_delay_ms,
             report.is_overloaded,
             report.worker_slots,
+            report.snapshot_problem,
         )
         if report.HasField("disk"):
             self.disks[node_id] = report.disk
@@ -230,6 +232,7 @@ class PeerNotes:
                 is_silent=now_s - note.reported_s > SILENT_AFTER_S,
                 ports=own_ports if node_id == self._node_id else note.ports,
                 secret_ids=own_secret_ids if node_id == self._node_id else note.secret_ids,
+                snapshot_problem=replica.snapshot_problem if node_id == self._node_id else note.snapshot_problem,
                 worker_delay_ms=note.worker_delay_ms,
                 is_overloaded=note.is_overloaded and now_s - note.reported_s <= SILENT_AFTER_S,
             )

@@ -1,31 +1,30 @@
 """Verifies a node's data: scans its whole state and log for corruption, and compares the state with the other nodes'.
 
-When a node applies a Verify command, it commits the state and opens a read view of exactly that index. A background
-thread hashes every row of the view, and then checks every log entry. The nodes exchange their hashes in their reports.
+When a node applies a Verify command, it commits the state and begins a scan of exactly that index. A background
+thread hashes every row of the scan, and then checks every log entry. The nodes exchange their hashes in their reports.
 A node is corrupt if it cannot read all its data, or if its hash differs from the majority's.
 """
 
 import logging
-import shutil
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Collection
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 
 from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
-from raftsched.model.errors import StoreCorrupt
+from raftsched.model.errors import NodeNotReady, StoreCorrupt
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import Background, Clock
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.store.content import content_hash
-from raftsched.store.environment import CORRUPTION_ERRORS, DetachedView, Store
+from raftsched.store.environment import Store
+from raftsched.store.scan import Scan
 from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
@@ -42,7 +41,7 @@ DURATIONS_BETWEEN = 3
 
 
 class _CancelledError(Exception):
-    """The scan was aborted because of a stop, a newer scan, a snapshot installation, or a filling disk."""
+    """The scan was aborted because of a stop or a newer scan."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +102,6 @@ class Verifications:
         self._background = background
         self._cpu_fraction = cpu_fraction
         self._check: _Check | None = None
-        # The open read views: that of the running scan, and those of scans that wait for a cancelled one to end.
-        self._detached: list[DetachedView] = []
         # By peer: the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
 
@@ -115,12 +112,13 @@ class Verifications:
         self._machine.commit()
         check = self._check = _Check(self._machine.applied_index, self._clock.monotonic())
         logger.info("verifying state and log", extra={"index": check.index})
-        detached = self._store.open_detached_view()
-        self._detached.append(detached)
-        throttle = _Throttle(check.cancelled, detached, self._cpu_fraction, self._store.path)
-        self._background.submit(
-            partial(_scan, detached, self._store, self._log, throttle), partial(self._finished, check, detached)
-        )
+        scan, throttle = Scan(self._store), _Throttle(check.cancelled, self._cpu_fraction)
+        try:
+            scan.begin(lambda _view: None)
+        except StoreCorrupt as error:
+            self._finished(check, None, error)
+        else:
+            self._background.submit(partial(_scan, scan, self._log, throttle), partial(self._finished, check))
 
     def poll(self) -> None:
         """Handles the result of a finished scan."""
@@ -169,19 +167,16 @@ class Verifications:
         if self._check is not None:
             self._check.cancelled.set()
         self._background.close()
-        for detached in self._detached:
-            detached.close()
 
-    def _finished(
-        self, check: _Check, detached: DetachedView, result: _ScanResult | None, error: Exception | None
-    ) -> None:
-        detached.close()
-        self._detached.remove(detached)
+    def _finished(self, check: _Check, result: _ScanResult | None, error: Exception | None) -> None:
         check.duration_ms = round((self._clock.monotonic() - check.began_s) * 1000)
         if isinstance(error, StoreCorrupt):
             check.state, check.problem = cluster_pb2.VERIFICATION_STATE_DAMAGED, error.message
         elif isinstance(error, _CancelledError | OSError):
             check.state, check.problem = cluster_pb2.VERIFICATION_STATE_CANCELLED, str(error)
+        elif isinstance(error, NodeNotReady):
+            # A snapshot has replaced the state, which deserves no warning.
+            check.state = cluster_pb2.VERIFICATION_STATE_CANCELLED
         elif error is not None:
             raise error
         else:
@@ -264,47 +259,25 @@ class VerifyTimer:
 
 
 class _Throttle:
-    """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort a cancelled one.
+    """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort it."""
 
-    It also aborts the scan once the disk has less than half of the free space that it had when the verification began.
-    LMDB reuses no page while a read view is open, so a large and busy state could fill the disks of all nodes at the
-    same time.
-    """
-
-    def __init__(
-        self, cancelled: threading.Event, detached: DetachedView, cpu_fraction: float, directory: Path
-    ) -> None:
+    def __init__(self, cancelled: threading.Event, cpu_fraction: float) -> None:
         self._cancelled = cancelled
-        self._detached = detached
         self._rest_per_work = 1 / cpu_fraction - 1
         self._since_s = time.monotonic()
-        self._directory = directory
-        self._must_stay_free = shutil.disk_usage(directory).free // 2
 
-    def __call__(self, asleep: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
-        """Sleeps or raises if that is due.
-
-        Each sleep runs inside `asleep()`, with which the state's scan suspends its request for readahead.
-        """
+    def __call__(self) -> None:
         if self._rest_per_work > 0:
             worked_s = time.monotonic() - self._since_s
             if worked_s >= STRETCH_S:
-                with asleep():
-                    self._cancelled.wait(worked_s * self._rest_per_work)
+                self._cancelled.wait(worked_s * self._rest_per_work)
                 self._since_s = time.monotonic()
-        if self._cancelled.is_set() or self._detached.is_blocking_store:
+        if self._cancelled.is_set():
             raise _CancelledError
-        if (free := shutil.disk_usage(self._directory).free) < self._must_stay_free:
-            raise _CancelledError(f"half of the disk's free space was used up meanwhile, {free >> 20} MiB are left")
 
 
-def _scan(detached: DetachedView, store: Store, log: RaftLog, throttle: _Throttle) -> _ScanResult:
-    """Hashes the state and checks the log, in the background. The state's view is closed before the log is read."""
-    try:
-        with store.readahead.scanning():
-            digest, rows = content_hash(detached.view, partial(throttle, store.readahead.resting))
-    except CORRUPTION_ERRORS as error:
-        raise StoreCorrupt(f"{store.path / 'data.mdb'} is corrupt: {error}") from error
-    finally:
-        detached.close()
+def _scan(scan: Scan, log: RaftLog, throttle: _Throttle) -> _ScanResult:
+    """Hashes the state and checks the log, in the background."""
+    with closing(scan):
+        digest, rows = content_hash(scan, throttle)
     return _ScanResult(digest, rows, log.check(throttle))

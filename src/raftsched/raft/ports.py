@@ -3,9 +3,10 @@
 A real node and the simulator supply different implementations.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
@@ -18,8 +19,33 @@ from raftsched.version import VERSION
 T = TypeVar("T")
 
 
+class Snapshot(Protocol):
+    """The state up to the entry with `index` and `term`, as a file that is generated while it is read.
+
+    Before one full pass through `pieces`, `size` is an estimate, and the file's first bytes (`head`) are zeros.
+    """
+
+    index: int
+    term: int
+    size: int
+    head: bytes
+
+    def pieces(self) -> Iterator[bytes]: ...
+
+
+class Shortage(NamedTuple):
+    """The disk space that a snapshot lacks, and the space that discarding the node's state would free."""
+
+    lacking_bytes: int
+    state_bytes: int
+
+
+# Checks, in the background, that the disk has room for this many more bytes of a snapshot. None: it has.
+FindRoom = Callable[[int], Shortage | None]
+
+
 class StateMachine(Protocol):
-    """The replicated state. Every method is called on the core thread, except `snapshot_to`."""
+    """The replicated state. Every method is called on the core thread, except `open_snapshot`."""
 
     applied_index: int
     applied_term: int
@@ -46,11 +72,12 @@ class StateMachine(Protocol):
         """Makes the applied entries durable and visible to readers. A power loss can undo only the latest commit."""
         ...
 
-    def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        """Copies the committed state to a new file, and returns its index, term and digest.
+    def open_snapshot(self, *, passes: int) -> AbstractContextManager[Snapshot]:
+        """Opens the committed state, to be read `passes` times. Any thread may call this."""
+        ...
 
-        Any thread may call this.
-        """
+    def discard(self) -> None:
+        """Durably frees the state's disk space. The applied index becomes 0, and `membership` stays."""
         ...
 
     def install_snapshot(self, path: Path) -> None:
@@ -118,7 +145,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
     Invariant: messages to one node arrive in order, or not at all. When messages may have been lost, the transport
     reports the node as disconnected, and later as connected again.
 
-    The owner sets the three callbacks, and the transport maintains the other fields. A *report* is a node's status
+    The owner sets the four callbacks, and the transport maintains the other fields. A *report* is a node's status
     (internal.v1.NodeReport), which is piggybacked on Raft messages and opaque here.
     """
 
@@ -127,6 +154,8 @@ class PeerTransport(Transport):  # type: ignore[misc]
         # Called with (peer, index) when a peer refuses this node, because the membership at that log index does not
         # include it.
         self.on_refused: Callable[[int, int], None] = lambda _peer, _index: None
+        # Called with the peer when a further part of a message has arrived, but not its end.
+        self.on_receiving: Callable[[int], None] = lambda _peer: None
         # Called for each outgoing message. Returns the report to attach for that peer, or b"" if none is due.
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
         # Called with (peer, report) for each received report. A report arrives at most once.

@@ -30,7 +30,7 @@ from raftsched.raft.log import RaftLog
 from raftsched.raft.log_compaction import LogCompaction
 from raftsched.raft.membership import Membership
 from raftsched.raft.membership_changes import MembershipChanges
-from raftsched.raft.ports import Background, Clock, PeerNode, PeerTransport, StateMachine
+from raftsched.raft.ports import Background, Clock, FindRoom, PeerNode, PeerTransport, StateMachine
 from raftsched.raft.progress import Mode
 from raftsched.raft.read_rounds import ReadRounds
 from raftsched.raft.recovery import Recovery
@@ -76,6 +76,7 @@ class Replica:
         rng: random.Random,
         on_effects: Callable[[Effects], None],
         background: Background | None = None,
+        find_room: FindRoom = lambda _bytes: None,
     ) -> None:
         """Builds a replica on an open log and state machine.
 
@@ -115,7 +116,7 @@ class Replica:
         self._recovery = Recovery(shared)
         self._replication = Replication(shared, self._recovery)
         self._progress = self._replication.progress
-        self._snapshots = Snapshots(shared, self._replication, self._commits, self._background)
+        self._snapshots = Snapshots(shared, self._replication, self._commits, self._background, find_room)
         self._compaction = LogCompaction(shared, self._replication, self._commits, self._snapshots.sender)
         self._elections = Elections(shared, self._recovery, rng, lambda: self._snapshots.is_needed)
         self._leadership_transfer = LeadershipTransfer(shared, self._replication)
@@ -129,6 +130,7 @@ class Replica:
         transport.setOnNodeConnectedCallback(self._on_connected)
         transport.setOnNodeDisconnectedCallback(self._on_disconnected)
         transport.on_refused = self._on_refused
+        transport.on_receiving = self._on_receiving
         machine.set_preemption(self._preempt_if_due)
         self._roster.load(machine, log)
 
@@ -184,6 +186,11 @@ class Replica:
         """Asks the leader to announce its commit index without delay, because a reader here waits for an entry."""
         if self.leader_id is not None and not self.is_leader:
             self._wire.post_body(self.leader_id, forward=peer_pb2.Forward())
+
+    def on_low_disk(self) -> None:
+        """Abandons a snapshot transfer for which the log has outgrown its limit, rather than fill this node's disk."""
+        if self._log.size_bytes > self._config.log_keep_bytes:
+            self._snapshots.sender.unpin(self._log.base_index)
 
     def set_spare_disk_bytes(self, spare_bytes: int) -> None:
         """Reports the free disk space of which the log may take a share. It is negative if the node lacks space."""
@@ -307,6 +314,11 @@ class Replica:
         not so while an empty disk is filled entry by entry, or while a state that `repair` removed awaits its snapshot.
         """
         return (self._log.joined or self._log.base_index > 0) and not self._snapshots.is_needed
+
+    @property
+    def snapshot_problem(self) -> str:
+        """Why this node cannot send or receive a snapshot, as a phrase that follows its name; "" if it can."""
+        return self._snapshots.problem
 
     @property
     def first_log_index(self) -> int:
@@ -435,9 +447,10 @@ class Replica:
         now_s, self._has_preempted = self._clock.monotonic(), False
         self._log.poll()
         self._background.poll()
+        self._snapshots.discard_state_if_due()
         has_committed = self._replicate(now_s)
         is_idle = not (self._apply_one() and self._can_apply())
-        self._commits.poll(self._clock.monotonic(), is_idle=is_idle)
+        self._commit_if_due(is_idle=is_idle)
         self._compaction.poll(now_s)
         self._reads.barriers.applied(self._machine.applied_index)
         self._changes.finish(now_s)
@@ -518,8 +531,7 @@ class Replica:
         except _DISK_ERRORS:
             raise
         except Exception as error:
-            self.has_failed_entry = True
-            raise ImpossibleState(f"entry {index} cannot be applied: {cause_of(error)}") from error
+            raise self._entry_failed(f"entry {index} cannot be applied", error) from error
         self._slice_end_s = math.inf
         if self._preemption_error is not None:
             raise self._preemption_error
@@ -529,6 +541,19 @@ class Replica:
         self._commits.applied(self._clock.monotonic())
         self._on_effects(effects)
         return True
+
+    def _commit_if_due(self, *, is_idle: bool) -> None:
+        try:
+            self._commits.poll(self._clock.monotonic(), is_idle=is_idle)
+        except _DISK_ERRORS:
+            raise
+        except Exception as error:
+            first, last = self._machine.committed_index + 1, self._machine.applied_index
+            raise self._entry_failed(f"one of the entries {first} to {last} cannot be applied", error) from error
+
+    def _entry_failed(self, problem: str, error: Exception) -> ImpossibleState:
+        self.has_failed_entry = True
+        return ImpossibleState(f"{problem}: {cause_of(error)}")
 
     def _begin_slice(self) -> None:
         self._slice_end_s = self._clock.monotonic() + self._config.apply_slice_ms / 1000
@@ -588,6 +613,20 @@ class Replica:
         self._snapshots.sender.stop(node.number)
         self._replication.forget_in_flight(node.number)
         self._elections.on_disconnected(node.number)
+
+    def _on_receiving(self, peer: int) -> None:
+        """Counts a part of a long message as contact, because the peer's heartbeats or replies wait behind it."""
+        if self.fatal is not None:
+            return
+        silent_s = self._clock.monotonic() - self._elections.leader_contact_s
+        if peer in self._progress:
+            self._replication.pass_response(peer, wire.next_node_idx())
+        elif peer == self.leader_id and silent_s >= self._config.heartbeat_ms / 1000:
+            self._elections.on_leader_contact(peer, self.term)
+            self._consensus.receive(peer, wire.serialized(self.term, None), LEADER_CONTACT)
+            if self._log.joined:
+                # To a leader of any release, an outdated refusal shows only that this node is alive.
+                self._replication.refuse(peer, peer_pb2.AppendEntries())
 
     def _on_refused(self, peer: int, index: int) -> None:
         # If a working leader still replicates to this node, that outweighs the peer's claim that it is not a member.

@@ -14,38 +14,36 @@ from typing import Any, BinaryIO
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.config import RaftConfig
-from raftsched.raft.ports import Background
+from raftsched.raft.ports import Background, FindRoom, Shortage
+from raftsched.raft.snapshot_chunks import is_last
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, eq=False)
 class Incoming:
-    """The snapshot that is being received. `index`, `term`, `size` and `sha256` identify it.
+    """The snapshot that is being received.
 
-    Invariant: `written <= accepted <= size`. The core thread changes both counters. Only background work touches `file`
-    and `hash`, until `SnapshotReceiver.close`.
+    Invariant: `written <= accepted`. The core thread changes both counters. Only background work touches `file`, `hash`
+    and `shortage`, until `SnapshotReceiver.close`.
     """
 
     path: Path
     index: int
     term: int
-    size: int
-    sha256: bytes
+    identity: tuple[int, int, int, int | bytes]
     # The bytes that have arrived in order and were submitted for writing, and those whose write has finished.
     accepted: int = 0
     written: int = 0
     file: BinaryIO | None = None
     hash: Any = field(default_factory=hashlib.sha256)
+    # Once it is set, nothing more is written.
+    shortage: Shortage | None = None
 
-    def matches(self, chunk: peer_pb2.SnapshotChunk) -> bool:
-        """Whether the chunk belongs to this snapshot."""
-        return (self.index, self.term, self.size, self.sha256) == (
-            chunk.index,
-            chunk.index_term,
-            chunk.size,
-            chunk.sha256,
-        )
+
+def _identity(chunk: peer_pb2.SnapshotChunk) -> tuple[int, int, int, int | bytes]:
+    """Returns what all chunks of one file have in common."""
+    return chunk.index, chunk.index_term, chunk.size, chunk.transfer if chunk.is_single_pass else chunk.sha256
 
 
 class SnapshotReceiver:
@@ -61,15 +59,24 @@ class SnapshotReceiver:
         self,
         config: RaftConfig,
         background: Background,
+        *,
+        find_room: FindRoom,
         reply: Callable[[int, peer_pb2.SnapshotReply], None],
         install: Callable[[int, int, Incoming], None],
+        make_room: Callable[[int, int, Incoming, Shortage], None],
     ) -> None:
-        """`install(leader, transfer, snapshot)` is called once the file is complete, synced and verified."""
+        """`install(leader, transfer, snapshot)` is called once the file is complete, synced and verified.
+
+        `make_room` is called instead if the file does not fit. The transfer must then start over.
+        """
         self._config = config
         self._background = background
         self._reply = reply
         self._install = install
+        self._find_room, self._make_room = find_room, make_room
         self._incoming: Incoming | None = None
+        # Why the last snapshot was refused. `make_room` sets it, and a written chunk clears it.
+        self.problem = ""
         # The sender of the last chunk, which gets the replies, and its number for the transfer.
         self._leader = 0
         self._transfer = 0
@@ -79,20 +86,19 @@ class SnapshotReceiver:
     def on_chunk(self, leader: int, chunk: peer_pb2.SnapshotChunk) -> None:
         self._leader, self._transfer = leader, chunk.transfer
         incoming = self._incoming
-        if incoming is None or not incoming.matches(chunk):
-            # Only a different snapshot starts a new file. The same snapshot resumes, even after a reconnect or a change
-            # of leader.
+        if incoming is None or incoming.identity != _identity(chunk):
+            # Only a different snapshot starts a new file. The same snapshot resumes, even after a reconnect.
             self.stop()
             self._count += 1
             path = self._config.snapshot_dir / f"receive-{self._count}.snapshot"
-            incoming = self._incoming = Incoming(path, chunk.index, chunk.index_term, chunk.size, chunk.sha256)
+            incoming = self._incoming = Incoming(path, chunk.index, chunk.index_term, _identity(chunk))
             logger.info("receiving snapshot", extra={"index": chunk.index, "bytes": chunk.size, "leader": leader})
-        if chunk.offset != incoming.accepted or chunk.offset + len(chunk.data) > chunk.size:
+        if chunk.offset != incoming.accepted:
             self._reply_to_leader(received=incoming.accepted, rewind=True)
             return
         incoming.accepted += len(chunk.data)
         self._background.submit(
-            partial(_write, incoming, chunk.data), partial(self._on_written, incoming, len(chunk.data))
+            partial(_write, incoming, chunk, self._find_room), partial(self._on_written, incoming, chunk)
         )
 
     def stop(self) -> None:
@@ -108,15 +114,22 @@ class SnapshotReceiver:
             _remove(self._incoming)
             self._incoming = None
 
-    def _on_written(self, incoming: Incoming, size: int, _result: None, error: Exception | None) -> None:
+    def _on_written(
+        self, incoming: Incoming, chunk: peer_pb2.SnapshotChunk, shortage: Shortage | None, error: Exception | None
+    ) -> None:
         if error is not None:
             raise error
         if incoming is not self._incoming:
             return
-        incoming.written += size
+        if shortage is not None:
+            self.stop()
+            self._make_room(self._leader, self._transfer, incoming, shortage)
+            return
+        self.problem = ""
+        incoming.written += len(chunk.data)
         self._reply_to_leader(received=incoming.written)
-        if incoming.written == incoming.size:
-            self._background.submit(partial(_finish, incoming), partial(self._on_finished, incoming))
+        if is_last(chunk):
+            self._background.submit(partial(_finish, incoming, chunk), partial(self._on_finished, incoming))
 
     def _on_finished(self, incoming: Incoming, is_intact: bool | None, error: Exception | None) -> None:
         if error is not None:
@@ -138,20 +151,28 @@ class SnapshotReceiver:
         )
 
 
-def _write(incoming: Incoming, data: bytes) -> None:
-    if incoming.file is None:
-        incoming.file = incoming.path.open("wb")
-    incoming.file.write(data)
-    incoming.hash.update(data)
+def _write(incoming: Incoming, chunk: peer_pb2.SnapshotChunk, find_room: FindRoom) -> Shortage | None:
+    """Writes a chunk if the whole rest of the file fits on the disk."""
+    data = chunk.data
+    incoming.shortage = incoming.shortage or find_room(max(chunk.size - chunk.offset, len(data)))
+    if incoming.shortage is None:
+        if incoming.file is None:
+            incoming.file = incoming.path.open("wb")
+        incoming.file.write(data)
+        incoming.hash.update(data)
+    return incoming.shortage
 
 
-def _finish(incoming: Incoming) -> bool:
+def _finish(incoming: Incoming, last: peer_pb2.SnapshotChunk) -> bool:
     """Syncs and closes the file, and returns whether its hash equals the leader's."""
     assert incoming.file is not None
+    incoming.file.seek(0)
+    incoming.file.write(last.head)
+    incoming.hash.update(last.head)
     incoming.file.flush()
     os.fsync(incoming.file.fileno())
     incoming.file.close()
-    return bool(incoming.hash.digest() == incoming.sha256)
+    return bool(incoming.hash.digest() == last.sha256)
 
 
 def _remove(incoming: Incoming) -> None:

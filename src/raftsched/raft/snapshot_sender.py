@@ -1,83 +1,77 @@
 """The leader's side of a snapshot transfer.
 
-It copies the state to one file, and streams that copy in chunks to every follower that needs a snapshot. snapshots.py
-starts and stops the transfers. To *rewind* a transfer is to continue it from another offset, after a timeout or at the
-follower's request.
+Each follower gets its own stream of chunks (snapshot_chunks.py), which are generated from the state as the follower
+acknowledges them. No copy is stored, so a transfer can repeat only its unacknowledged chunks. If the follower needs an
+earlier one, a new transfer begins. snapshots.py says which followers need a snapshot.
 """
 
-import hashlib
 import logging
+import math
+from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 
-from raftsched.internal.v1 import peer_pb2
+from raftsched.internal.v1.peer_pb2 import SnapshotChunk, SnapshotReply
+from raftsched.model import levels
+from raftsched.model.levels import Release
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Background, StateMachine
+from raftsched.raft.snapshot_chunks import Chunks, earlier_chunks, is_last, single_pass_chunks
 
 logger = logging.getLogger(__name__)
 
-_HASH_BYTES = 1 << 20
-# An unused copy is kept for this long, so that a follower that reconnects can resume its transfer.
-_KEEP_COPY_S = 30.0
-# The delay after a failure to make a copy. Each attempt reads the whole state, and may fill the disk.
-_AFTER_FAILURE_S = 60.0
-# A copy is abandoned if no follower has advanced in it for this long. Otherwise a follower that keeps failing halfway,
-# for example on a full disk, would block log compaction forever. The limit is generous, because syncing a large
-# snapshot takes a while.
+# A stopped transfer is kept for this long, so that a follower that reconnects can resume it.
+_KEEP_STOPPED_S = 30.0
+# The delays before the next transfer, after the state could not be read, and after the follower had no room.
+_AFTER_FAILURE_S, _AFTER_NO_ROOM_S = 60.0, 5.0
+# The longest wait for an acknowledgement before the unacknowledged chunks are repeated.
+_LONGEST_TIMEOUT_S = 30.0
+# A transfer is abandoned if it has not advanced for this long, since it blocks log compaction. The limit is generous,
+# because syncing a large snapshot takes a while.
 _STALLED_AFTER_S = 600.0
 
 
-@dataclass(frozen=True, slots=True)
-class Copy:
-    """A finished snapshot file. `index` and `term` are those of the last entry that it includes."""
-
-    path: Path
-    index: int
-    term: int
-    size: int
-    sha256: bytes
-
-
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Transfer:
-    """The transfer of the copy to one follower.
+    """The transfer of one snapshot to one follower. Only background work touches `chunks`.
 
-    Invariant: no chunk is sent while the unacknowledged data, `sent - received`, fills the *window* of
-    `RaftConfig.snapshot_window_chunks` chunks.
+    Invariant: `window` holds the chunks that were read and not acknowledged, at most `snapshot_window_chunks`. The last
+    chunk stays even then, since repeating it makes the follower repeat a lost report of the installation.
     """
 
     # Identifies the transfer in chunks and replies.
     number: int
-    # The monotonic time of the start, the last acknowledged progress or the last rewind.
-    progress_s: float
+    chunks: Chunks
+    is_single_pass: bool
+    # The snapshot's index, or a lower bound until the first chunk is read.
+    index: int
+    # The monotonic times at which the transfer last advanced, last sent a chunk, and was last wanted.
+    advanced_s: float
+    sent_s: float
+    wanted_s: float
+    window: deque[SnapshotChunk] = field(default_factory=deque)
     # The offsets up to which data has been passed to the transport, and acknowledged by the follower.
     sent: int = 0
     received: int = 0
-    # Incremented by each rewind to another offset, so that a chunk that was read before the rewind is not sent after
-    # it.
-    generation: int = 0
-    # Whether the chunk at offset `sent` is being read in the background.
     is_reading: bool = False
+    # How often the window was repeated. Each time lengthens the timeout, so that repeats cannot congest a slow link.
+    repeats: int = 0
+
+    def drop_acknowledged(self) -> None:
+        while self.window and _end(self.window[0]) <= self.received and not is_last(self.window[0]):
+            self.window.popleft()
 
 
 class SnapshotSender:
-    """The current copy of the state and its transfers.
-
-    Copying, reading and deleting run on `background`; all fields change on the core thread. Memory holds at most one
-    window of chunks per follower.
-
-    Invariant: at most one of `_copy` and `_making` is set, and all transfers send `_copy`. While either is set, log
-    compaction stops at `pinned_index`.
-    """
+    """The transfers to all followers. Reading runs on `background`; all fields change on the core thread."""
 
     def __init__(
         self,
         config: RaftConfig,
         machine: StateMachine,
         background: Background,
-        send: Callable[[int, peer_pb2.SnapshotChunk], bool],
+        send: Callable[[int, SnapshotChunk], bool],
         numbers: Iterator[int],
     ) -> None:
         """`send(peer, chunk)` returns whether the chunk was queued. `numbers` yields the transfers' unique numbers."""
@@ -86,217 +80,162 @@ class SnapshotSender:
         self._background = background
         self._send = send
         self._numbers = numbers
-        # The transfers in progress, by follower id.
+        # The followers that need a snapshot and are in contact, each with its release if that is known.
+        self._wanted: dict[int, Release | None] = {}
+        # By follower: its transfer, the earliest time for its next one, and why its last one failed.
         self._transfers: dict[int, Transfer] = {}
-        # The finished snapshot file that the transfers send, if there is one.
-        self._copy: Copy | None = None
-        # The path of the copy that is being made. Clearing it cancels that copy: `_on_copy_made` then deletes the file.
-        self._making: Path | None = None
-        # A lower bound on the index of the copy that is being made.
-        self._making_from = 0
-        # The earliest time to make another copy. `_has_failed` means that the last attempt failed, and makes the next
-        # `poll` set that time _AFTER_FAILURE_S ahead.
-        self._retry_at_s = 0.0
-        self._has_failed = False
-        # Since when there has been no transfer; None while there is one.
-        self._unused_since_s: float | None = None
-        # The highest offset of this copy that each follower has ever acknowledged, and when any of those offsets last
-        # rose.
-        self._furthest: dict[int, int] = {}
-        self._advanced_s: float | None = None
-        # The number of copies begun, which makes file names unique.
-        self._count = 0
+        self._retry_at_s: dict[int, float] = {}
+        self._failures: dict[int, str] = {}
+        # The time of the last poll.
+        self._now_s = 0.0
 
     @property
     def pinned_index(self) -> int | None:
         """The log must keep the entries after this index, which a follower needs after the snapshot. None: no limit."""
-        if self._copy is not None:
-            return self._copy.index
-        return self._making_from if self._making is not None else None
+        return min(one.index for one in self._transfers.values()) if self._transfers else None
 
     @property
     def is_active(self) -> bool:
-        return bool(self._transfers)
+        return bool(self._wanted)
 
-    def start(self, node: int, now_s: float) -> None:
-        if node not in self._transfers:
-            self._transfers[node] = Transfer(next(self._numbers), now_s)
-            logger.info("sending snapshot", extra={"peer": node})
+    @property
+    def problem(self) -> str:
+        return next((failure for node, failure in self._failures.items() if node in self._wanted), "")
+
+    def start(self, node: int, release: Release | None) -> None:
+        self._wanted[node] = release
+        transfer = self._transfers.get(node)
+        if transfer and release and transfer.is_single_pass != _takes_single_pass(release):
+            self._end_transfer(node)
 
     def stop(self, node: int) -> None:
-        self._transfers.pop(node, None)
+        self._wanted.pop(node, None)
+        if transfer := self._transfers.get(node):
+            transfer.sent = 0
 
     def stop_all(self) -> None:
-        self._transfers.clear()
-        self._making = None
-        self._discard()
+        self._wanted.clear()
+        self._failures.clear()
+        for node in list(self._transfers):
+            self._end_transfer(node)
+
+    def unpin(self, log_base: int) -> None:
+        """Abandons the transfers that keep a log with this base from being compacted."""
+        for node in [node for node, transfer in self._transfers.items() if transfer.index <= log_base]:
+            self._fail(node, "its own disk has no space for the log entries that are written meanwhile")
 
     def close(self) -> None:
-        """Deletes the copy at shutdown. The background must already be closed."""
-        if self._copy is not None:
-            self._copy.path.unlink(missing_ok=True)
-            self._copy = None
+        """Ends the transfers at shutdown. The background must already be closed."""
+        while self._transfers:
+            self._transfers.popitem()[1].chunks.close()
 
     def poll(self, now_s: float, log_base: int) -> None:
-        """Makes or discards the copy as needed, and advances every transfer.
+        """Begins, advances and abandons transfers.
 
-        `log_base` is the index of the last compacted entry. An older copy is useless, because the entries that a
+        `log_base` is the index of the last compacted entry. An older snapshot is useless, because the entries that a
         follower needs after it are gone.
         """
-        if self._copy is not None and self._copy.index < log_base:
-            self._discard()
-        if not self._transfers:
-            if self._unused_since_s is None:
-                self._unused_since_s = now_s
-            elif now_s - self._unused_since_s >= _KEEP_COPY_S:
-                self._discard()
-            return
-        self._unused_since_s = None
-        if self._has_failed:
-            self._has_failed = False
-            self._retry_at_s = now_s + _AFTER_FAILURE_S
-        if self._copy is None and self._making is None and now_s >= self._retry_at_s:
-            self._retry_at_s = now_s + self._config.snapshot_retry_ms / 1000
-            self._make_copy()
-        if self._copy is None:
-            return
-        if self._advanced_s is None:
-            self._advanced_s = now_s
-        elif now_s - self._advanced_s >= _STALLED_AFTER_S:
-            # No follower has advanced for _STALLED_AFTER_S, so all transfers and the snapshot file are dropped. Each
-            # follower starts again, with a newer file, after its next reply.
-            logger.warning("aborting a stalled snapshot transfer", extra={"index": self._copy.index})
-            self._transfers.clear()
-            self._discard()
-            return
+        self._now_s = now_s
+        for node, release in self._wanted.items():
+            if node not in self._transfers and now_s >= self._retry_at_s.get(node, -math.inf):
+                self._begin(node, is_single_pass=_takes_single_pass(release))
         for node, transfer in list(self._transfers.items()):
-            if now_s - transfer.progress_s >= self._config.snapshot_retry_ms / 1000:
-                # The first chunk is resent. If the follower already has it, the reply names the offset at which to
-                # resume.
-                self._rewind(transfer, 0, now_s)
-            self._read_next(node, transfer, self._copy)
+            if now_s - transfer.advanced_s >= _STALLED_AFTER_S or transfer.index < log_base:
+                logger.warning("aborting a stalled snapshot transfer", extra={"peer": node, "index": transfer.index})
+                self._end_transfer(node)
+            elif node in self._wanted:
+                transfer.wanted_s = now_s
+                self._read_next(node, transfer)
+                self._send_window(node, transfer)
+            elif now_s - transfer.wanted_s >= _KEEP_STOPPED_S:
+                self._end_transfer(node)
 
-    def on_reply(self, node: int, reply: peer_pb2.SnapshotReply, now_s: float) -> int | None:
+    def on_reply(self, node: int, reply: SnapshotReply, now_s: float) -> int | None:
         """Handles a follower's reply.
 
         Returns the snapshot's index once the follower has installed it, and otherwise None.
         """
         transfer = self._transfers.get(node)
-        if transfer is None or reply.transfer != transfer.number:
+        if transfer is None or node not in self._wanted or reply.transfer != transfer.number:
             return None
         if reply.installed_index:
-            del self._transfers[node]
+            self._end_transfer(node)
+            del self._wanted[node]
+            self._failures.pop(node, None)
             logger.info("snapshot installed", extra={"peer": node, "index": reply.installed_index})
             return reply.installed_index
-        if reply.received > self._furthest.get(node, 0):
-            self._furthest[node], self._advanced_s = reply.received, now_s
-        if reply.corrupt:
+        if reply.lacks_room:
+            self._end_transfer(node, retry_after_s=_AFTER_NO_ROOM_S)
+        elif reply.corrupt:
             logger.warning("snapshot was corrupted in transit", extra={"peer": node})
-            self._discard()
-            for other in self._transfers.values():
-                self._rewind(other, 0, now_s)
-        elif reply.rewind:
-            self._rewind(transfer, reply.received, now_s)
+            self._end_transfer(node, retry_after_s=self._config.snapshot_retry_ms / 1000)
+        elif reply.rewind and reply.received < transfer.received:
+            # The follower has lost its partial file, for example in a restart.
+            self._end_transfer(node)
         elif reply.received > transfer.received:
-            transfer.received = reply.received
-            transfer.progress_s = now_s
+            transfer.received, transfer.advanced_s = reply.received, now_s
+            transfer.drop_acknowledged()
         return None
 
-    def _rewind(self, transfer: Transfer, offset: int, now_s: float) -> None:
-        transfer.sent = transfer.received = offset
-        transfer.generation += 1
-        transfer.is_reading = False
-        transfer.progress_s = now_s
+    def _begin(self, node: int, *, is_single_pass: bool) -> None:
+        generate = single_pass_chunks if is_single_pass else earlier_chunks
+        chunks, now_s = generate(self._machine, self._config.snapshot_chunk_bytes), self._now_s
+        index = self._machine.committed_index
+        self._transfers[node] = Transfer(next(self._numbers), chunks, is_single_pass, index, now_s, now_s, now_s)
+        logger.info("sending snapshot", extra={"peer": node})
 
-    def _read_next(self, node: int, transfer: Transfer, copy: Copy) -> None:
-        window = self._config.snapshot_chunk_bytes * self._config.snapshot_window_chunks
-        if transfer.is_reading or transfer.sent >= copy.size or transfer.sent - transfer.received >= window:
+    def _fail(self, node: int, reason: str) -> None:
+        """The failure is not fatal for the leader. The follower waits for the next attempt."""
+        logger.error("snapshot cannot be made", extra={"peer": node, "error": reason})
+        self._failures[node] = f"could not send node {node} a snapshot: {reason}"
+        self._end_transfer(node, retry_after_s=_AFTER_FAILURE_S)
+
+    def _end_transfer(self, node: int, *, retry_after_s: float = 0.0) -> None:
+        self._retry_at_s[node] = self._now_s + retry_after_s
+        transfer = self._transfers.pop(node)
+        transfer.window.clear()
+        # Closing may delete a large file, during which the followers would miss heartbeats.
+        self._background.submit(transfer.chunks.close, _log_closing_error)
+
+    def _send_window(self, node: int, transfer: Transfer) -> None:
+        timeout_s = min((transfer.repeats + 1) * self._config.snapshot_retry_ms / 1000, _LONGEST_TIMEOUT_S)
+        if transfer.sent and self._now_s - max(transfer.sent_s, transfer.advanced_s) >= timeout_s:
+            transfer.sent, transfer.repeats = 0, transfer.repeats + 1
+        for chunk in transfer.window:
+            if chunk.offset >= transfer.sent:
+                if not self._send(node, chunk):
+                    return
+                transfer.sent, transfer.sent_s = _end(chunk), self._now_s
+
+    def _read_next(self, node: int, transfer: Transfer) -> None:
+        window = transfer.window
+        is_full = len(window) >= self._config.snapshot_window_chunks or (window and is_last(window[-1]))
+        if not transfer.is_reading and not is_full:
+            transfer.is_reading = True
+            self._background.submit(partial(next, transfer.chunks), partial(self._on_read, node, transfer))
+
+    def _on_read(self, node: int, transfer: Transfer, chunk: SnapshotChunk | None, error: Exception | None) -> None:
+        if self._transfers.get(node) is not transfer:
             return
-        transfer.is_reading = True
-        self._background.submit(
-            partial(_read, copy.path, transfer.sent, self._config.snapshot_chunk_bytes),
-            partial(self._on_chunk_read, node, transfer, transfer.generation, copy),
-        )
-
-    def _on_chunk_read(
-        self, node: int, transfer: Transfer, generation: int, copy: Copy, data: bytes | None, error: Exception | None
-    ) -> None:
-        if self._copy is not copy or self._transfers.get(node) is not transfer or transfer.generation != generation:
+        if error is not None:
+            self._fail(node, str(error))
             return
-        transfer.is_reading = False
-        if error is not None or not data:
-            logger.error("snapshot cannot be read", extra={"path": str(copy.path), "error": str(error)})
-            self._discard()
-            return
-        chunk = peer_pb2.SnapshotChunk(
-            transfer=transfer.number,
-            index=copy.index,
-            index_term=copy.term,
-            size=copy.size,
-            sha256=copy.sha256,
-            offset=transfer.sent,
-            data=data,
-        )
-        if self._send(node, chunk):
-            transfer.sent += len(data)
-            self._read_next(node, transfer, copy)
-
-    def _make_copy(self) -> None:
-        self._count += 1
-        path = self._config.snapshot_dir / f"send-{self._count}.snapshot"
-        self._making = path
-        self._making_from = self._machine.committed_index
-        self._background.submit(partial(_make_copy, self._machine, path), partial(self._on_copy_made, path))
-
-    def _on_copy_made(self, path: Path, copy: Copy | None, error: Exception | None) -> None:
-        if self._making != path:
-            self._delete(path)
-            return
-        self._making = None
-        if copy is None:
-            # The failure is not fatal for the leader. The follower waits for the next attempt.
-            logger.error("snapshot cannot be made", extra={"path": str(path), "error": str(error)})
-            self._has_failed = True
-            return
-        logger.info("made snapshot", extra={"index": copy.index, "term": copy.term, "bytes": copy.size})
-        self._copy = copy
-        self._furthest, self._advanced_s = {}, None
-
-    def _discard(self) -> None:
-        if self._copy is not None:
-            self._delete(self._copy.path)
-            self._copy = None
-
-    def _delete(self, path: Path) -> None:
-        """Deletes a file in the background.
-
-        A large file takes seconds, during which the followers would miss heartbeats.
-        """
-        self._background.submit(partial(path.unlink, missing_ok=True), _log_removal_error)
+        transfer.is_reading, transfer.advanced_s = False, self._now_s
+        if chunk is not None:
+            chunk.transfer, transfer.index = transfer.number, chunk.index
+            transfer.window.append(chunk)
+            transfer.drop_acknowledged()
+        self._read_next(node, transfer)
 
 
-def _make_copy(machine: StateMachine, path: Path) -> Copy:
-    try:
-        index, term, _ = machine.snapshot_to(path)
-        digest = hashlib.sha256()
-        size = 0
-        with path.open("rb") as file:
-            while data := file.read(_HASH_BYTES):
-                digest.update(data)
-                size += len(data)
-    except BaseException:
-        # The partial file is deleted at once, because the disk may be full.
-        path.unlink(missing_ok=True)
-        raise
-    return Copy(path, index, term, size, digest.digest())
+def _takes_single_pass(release: Release | None) -> bool:
+    return release is not None and release.highest >= levels.LEVEL_5
 
 
-def _read(path: Path, offset: int, size: int) -> bytes:
-    with path.open("rb") as file:
-        file.seek(offset)
-        return file.read(size)
+def _end(chunk: SnapshotChunk) -> int:
+    return chunk.offset + len(chunk.data)
 
 
-def _log_removal_error(_result: None, error: Exception | None) -> None:
+def _log_closing_error(_result: None, error: Exception | None) -> None:
     if error is not None:
-        logger.warning("snapshot file cannot be removed", extra={"error": str(error)})
+        logger.warning("snapshot cannot be closed", extra={"error": str(error)})

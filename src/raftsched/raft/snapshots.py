@@ -8,9 +8,9 @@ import logging
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
-from raftsched.raft import wire
+from raftsched.raft import guards, wire
 from raftsched.raft.log import RaftLog
-from raftsched.raft.ports import Background, PeerNode, StateMachine
+from raftsched.raft.ports import Background, FindRoom, PeerNode, Shortage, StateMachine
 from raftsched.raft.progress import CatchUp, Mode
 from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
@@ -60,20 +60,45 @@ class Snapshots:
     `Replica` and the library call this class, only on the core thread.
     """
 
-    def __init__(self, shared: Shared, replication: Replication, commits: StateCommits, background: Background) -> None:
+    def __init__(
+        self,
+        shared: Shared,
+        replication: Replication,
+        commits: StateCommits,
+        background: Background,
+        find_room: FindRoom,
+    ) -> None:
         self._config, self._clock, self._log, self._machine = shared.config, shared.clock, shared.log, shared.machine
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._replication, self._commits = replication, commits
-        # Whether the state lacks entries that the log has already compacted, as after `raftsched repair`. Nothing can
-        # be applied until `_install` clears this.
-        self.is_needed = self._machine.applied_index < self._log.base_index
+        # Whether the state lacks entries that the log has already compacted, as after `raftsched repair`, or was
+        # discarded, which leaves only its membership. Nothing is appended or applied until `_install` clears this.
+        self.is_needed = self._machine.applied_index < max(self._log.base_index, self._machine.membership[0])
+        # The log flush after which the state is to be discarded, if it is.
+        self._discard_after: int | None = None
+        # The commit index when a snapshot was last refused for lack of room.
+        self._refused_at_index = 0
         self._config.snapshot_dir.mkdir(parents=True, exist_ok=True)
         for leftover in self._config.snapshot_dir.glob("*.snapshot"):
             leftover.unlink()
         self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk, shared.request_numbers)
-        self.receiver = SnapshotReceiver(self._config, background, self._reply, self._install)
+        self.receiver = SnapshotReceiver(
+            self._config,
+            background,
+            find_room=find_room,
+            reply=self._reply,
+            install=self._install,
+            make_room=self._make_room,
+        )
         # The next chunk by peer id. `_send_chunk` stores it, and the library fetches it within the same call.
         self._ready: dict[int, peer_pb2.SnapshotChunk] = {}
+
+    @property
+    def problem(self) -> str:
+        if not self.is_needed and self._log.commit_index > self._refused_at_index:
+            # Another leader's log may have reached back far enough.
+            return self.sender.problem
+        return self.sender.problem or self.receiver.problem
 
     # --- the leader ---------------------------------------------------------------------------------------------------
 
@@ -95,7 +120,7 @@ class Snapshots:
     def resume(self, peer: int) -> None:
         """Starts a transfer if the peer needs a snapshot and has none in progress."""
         if self._replication.progress[peer].mode is Mode.SNAPSHOT:
-            self.sender.start(peer, self._clock.monotonic())
+            self.sender.start(peer, self._wire.release_of(peer))
 
     def poll(self, now_s: float) -> None:
         if self.sender.is_active:
@@ -132,6 +157,39 @@ class Snapshots:
     def _reply(self, leader: int, reply: peer_pb2.SnapshotReply) -> None:
         self._wire.post_body_when_durable(leader, snapshot_reply=reply)
 
+    def _make_room(self, leader: int, transfer: int, snapshot: Incoming, shortage: Shortage) -> None:
+        """Gives up the state if the snapshot then fits, and otherwise refuses the snapshot.
+
+        The node keeps its term, its vote and the end of its log, so it votes as before. It cannot lead without a state,
+        but it could win no election anyway, because its log lacks the snapshot's last entry, which is committed.
+        """
+        index, log, applied = snapshot.index, self._log, self._machine.applied_index
+        lacking_bytes = shortage.lacking_bytes - (shortage.state_bytes if applied else 0)
+        if not self.is_needed and (index <= log.commit_index or log.term_at(index) == snapshot.term):
+            # The log has that entry after all, so the leader can continue from there.
+            self._reply(leader, peer_pb2.SnapshotReply(transfer=transfer, installed_index=index))
+        elif lacking_bytes > 0:
+            problem = (
+                f"cannot catch up: its disk lacks {(lacking_bytes >> 20) + 1:,} MiB of space for the leader's state"
+            )
+            if not self.receiver.problem:
+                logger.error("this node %s", problem)
+            self.receiver.problem, self._refused_at_index = problem, log.commit_index
+            self._reply(leader, peer_pb2.SnapshotReply(transfer=transfer, lacks_room=True))
+        elif self._discard_after is None:
+            # The log is compacted first. After a crash, it then shows that the state cannot be rebuilt from entries.
+            log.compact_to(max(applied, log.base_index))
+            log.request_flush()
+            self.is_needed, self._discard_after = True, log.flush()
+
+    def discard_state_if_due(self) -> None:
+        """Completes `_make_room`. The leader repeats its chunks by itself. Must not be called during a preemption."""
+        if self._discard_after is not None and guards.is_flushed(self._log, self._discard_after):
+            logger.warning("discarding the outdated state, since the disk has no room for a snapshot beside it")
+            self._discard_after = None
+            self._machine.discard()
+            self._commits.installed(0)
+
     def _install(self, leader: int, transfer: int, snapshot: Incoming) -> None:
         """Installs a received snapshot.
 
@@ -149,7 +207,7 @@ class Snapshots:
                 log.reset(index, term)
             elif index > log.commit_index:
                 log.set_commit_index(index)
-            self.is_needed = False
+            self.is_needed, self._discard_after = False, None
             self._consensus.read_journal()
             self._roster.load(machine, log)
             self._commits.installed(index)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import struct
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -55,10 +56,12 @@ from raftsched.store import keys, rows
 from raftsched.store.due import reading
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
 from raftsched.store.executions import families
+from raftsched.store.image import Image, open_image
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
+from raftsched.store.placeholder import install_placeholder
 
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
@@ -286,7 +289,7 @@ class Machine:
         context = self._context
         try:
             # This row bypasses the digest, because it holds the digest.
-            self._store.write.put(meta_keys.META_STATE, context.state.pack(), db=context.tables.meta)
+            self._store.put(context.tables.meta, meta_keys.META_STATE, context.state.pack())
             self._store.commit()
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in a commit") from error
@@ -295,12 +298,20 @@ class Machine:
         context.catalog.trim()
 
     def install_snapshot(self, path: Path) -> None:
-        """Replaces the whole state with a file written by `snapshot_to`, consuming the file.
+        """Replaces the whole state with a file from `open_snapshot`, consuming the file.
 
         Raises StoreCorrupt if the file is corrupt. The state then reverts to the last commit.
         """
+        self._replace_state(partial(self._store.install, path))
+
+    def discard(self) -> None:
+        """Frees the state's disk space. No entry may be applied until `install_snapshot`."""
+        self.commit()
+        self._replace_state(partial(install_placeholder, self._store))
+
+    def _replace_state(self, replace: Callable[[], None]) -> None:
         try:
-            self._store.install(path)
+            replace()
         finally:
             self._store.abort()
             self.dirty_ops = self.dirty_executions = 0
@@ -318,10 +329,9 @@ class Machine:
         """Returns a short-lived view of all applied entries, including those not yet committed to disk."""
         return self._context.writer.view()
 
-    def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        """Writes a copy of the committed state to a new file, and returns its (index, term, digest). Thread-safe."""
-        state = self._store.copy_to(path)
-        return state.applied_index, state.applied_term, state.digest
+    def open_snapshot(self, *, passes: int) -> AbstractContextManager[Image]:
+        """Opens the committed state as a file that can be read `passes` times. Thread-safe."""
+        return open_image(self._store, passes=passes)
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         """Returns the earliest due time in these shards of the due index; None if they are empty."""
@@ -360,6 +370,10 @@ class Machine:
         Each key is the (kind, id) of an interned name, which `read_namespace` converts to the namespace.
         """
         return self._context.ready.by_namespace(queue, handler)
+
+    def ready_large(self, queue: str) -> list[tuple[str, str, int]]:
+        """Returns (handler, namespace, count) for the large payloads that a worker could not accept. Thread-safe."""
+        return [(one.handler, one.namespace, one.count) for one in self._context.ready.large_groups(queue)]
 
     def lane_counts(self, queues: Collection[str]) -> Iterator[tuple[bytes, int]]:
         """Returns a snapshot of the queues' ready executions, suspects included, as (lane, count). Thread-safe."""

@@ -8,38 +8,27 @@ import struct
 from collections.abc import Callable
 
 from raftsched.store.environment import TABLE_NAMES, View
-
-# The most rows, and bytes, that are hashed at once. They bound the memory, and set how often `rest` is called.
-BATCH_ROWS = 256
-BATCH_BYTES = 256 << 10
+from raftsched.store.scan import Scan
 
 _TABLES_OF_LEVEL_1 = TABLE_NAMES.index("meta") + 1
 _SIZES = struct.Struct(">II")
 _TABLE = struct.Struct(">IQ")
 
 
-def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[bytes, int]:
+def content_hash(state: View | Scan, rest: Callable[[], None] = lambda: None) -> tuple[bytes, int]:
     """Returns a SHA-256 hash over all tables, keys and values in order, and the number of rows.
 
-    `rest` is called after each batch; it may sleep, or raise to abort the scan. Raises lmdb.Error on corrupt pages.
+    `rest` is called after each batch; it may sleep, or raise to abort the scan. Raises the errors of `batches`.
     """
     digest = hashlib.sha256()
     rows = 0
     for number, name in enumerate(TABLE_NAMES):
-        table = getattr(view.tables, name)
-        parts: list[bytes] = []
-        gathered = found = 0
-        for key, value in view.cursor(table):
+        found = 0
+        for batch in state.batches(name):
             # The lengths are hashed too, so that different rows cannot concatenate to the same bytes.
-            parts += (_SIZES.pack(len(key), len(value)), key, value)
-            gathered += len(value)
-            found += 1
-            if len(parts) >= 3 * BATCH_ROWS or gathered >= BATCH_BYTES:
-                digest.update(b"".join(parts))
-                parts.clear()
-                gathered = 0
-                rest()
-        digest.update(b"".join(parts))
+            digest.update(b"".join([_SIZES.pack(len(key), len(value)) + key + value for key, value in batch]))
+            found += len(batch)
+            rest()
         # A table that was added after level 1 is left out of the hash while it is empty. An older release in the same
         # cluster lacks that table, and must compute the same hash.
         if found or number < _TABLES_OF_LEVEL_1:

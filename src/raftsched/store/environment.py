@@ -1,7 +1,7 @@
 """Opens, checks, commits, copies and replaces the LMDB environment that holds a node's applied state.
 
-The core thread writes through `Writer` (writer.py), and other threads read through `Store.read`. Copies serve as Raft
-snapshots and as backups.
+The core thread writes through `Writer` (writer.py), and other threads read through `Store.read`. A read that takes long
+uses a scan (scan.py) instead.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from functools import cached_property
 from pathlib import Path
@@ -23,9 +24,10 @@ from typing import Any, Protocol
 import lmdb
 
 from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
+from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
+from raftsched.store.batches import Row, take_batch
 from raftsched.store.files import disk_space, large_values
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.readahead import Readahead
@@ -60,8 +62,6 @@ Table = lmdb._Database
 # The size of one transaction of `_copy_rows`. It bounds memory, and how long other threads wait for the GIL.
 _COPY_BATCH_ROWS = 2_000
 _COPY_BATCH_BYTES = 4 << 20
-
-_Row = tuple[bytes, bytes]
 
 
 @dataclass(frozen=True)
@@ -141,6 +141,7 @@ class Tables:
     task_versions: lmdb._Database
     key_holders: lmdb._Database
     replayable_keys: lmdb._Database
+    execution_values: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:
@@ -162,7 +163,9 @@ class Tables:
         """The tables in which a value may take more than a few pages. They are read through files/large_values.py."""
         of_jobs = self.payloads, self.workflows, self.calendars, self.bulk_actions, self.audit, self.feed
         of_executions = self.execution_blocks, self.execution_payloads, self.results, self.outputs, self.shared_attempts
-        return frozenset((*of_jobs, *of_executions, self.families, self.dedup, self.ready_blocks))
+        return frozenset(
+            (*of_jobs, *of_executions, self.execution_values, self.families, self.dedup, self.ready_blocks)
+        )
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
@@ -183,6 +186,9 @@ class Reads(Reader, Protocol):
     shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
+
+    def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
+        """Returns `get(table, key)[start:stop]`, or None, without reading the rest of a large value."""
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]: ...
 
@@ -211,23 +217,36 @@ class View:
         # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
         # The execution index is written by such a callback, so its readers call this first.
         self.catch_up = catch_up
-        # The bytes that `get` and `get_many` have read from tables with large values. Queries limit their work by it.
-        # It depends on the caches in `shared`, so no command may use it.
+        # The bytes that the `get` methods have read from tables with large values. Queries limit their work by it. It
+        # depends on the caches in `shared`, so no command may use it.
         self.read_bytes = 0
+        # The table, key and offset of each read in `read_bytes`. A repeated read is cached, so it does not count.
+        self._counted: set[tuple[Table, bytes, int]] = set()
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table not in self.tables.with_large_values:
             return self.txn.get(key, None, table)
         value = self.cursor(table).get(key)
-        self.read_bytes += len(value or b"")
+        self._count_read((table, key, 0), value)
         return value
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
         found = self.cursor(table).getmulti(wanted)
         if table in self.tables.with_large_values:
-            self.read_bytes += sum(len(value) for _, value in found)
+            for key, value in found:
+                self._count_read((table, key, 0), value)
         return found
+
+    def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
+        part = large_values.LargeValueCursor(self.txn.cursor(table)).get_part(key, start, stop)
+        self._count_read((table, key, start), part)
+        return part
+
+    def _count_read(self, place: tuple[Table, bytes, int], value: bytes | None) -> None:
+        if value and place not in self._counted:
+            self._counted.add(place)
+            self.read_bytes += len(value)
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         cursor = self.txn.cursor(table)
@@ -236,6 +255,12 @@ class View:
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table."""
         return self.txn.stat(table)["entries"]
+
+    def batches(self, name: str) -> Iterator[list[Row]]:
+        """Implements `Batches`."""
+        rows = iter(self.txn.cursor(getattr(self.tables, name)))
+        while batch := take_batch(rows):
+            yield batch
 
     @property
     def used_bytes(self) -> int:
@@ -249,22 +274,12 @@ class View:
         return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
-class DetachedView:
-    """A view that is opened on one thread and read on another, outside a `with` block.
+class OpenScan(Protocol):
+    """The store's side of a `Scan`."""
 
-    Call `close` as soon as possible.
-    """
+    def before_commit(self, written: Mapping[Table, Sequence[bytes]]) -> None: ...
 
-    def __init__(self, view: View, close: Callable[[], None], is_wanted: Callable[[], bool]) -> None:
-        """`close` ends the read transaction, and `is_wanted` provides the value of `is_blocking_store`."""
-        self.view = view
-        self.close = close
-        self._is_wanted = is_wanted
-
-    @property
-    def is_blocking_store(self) -> bool:
-        """Whether the store is waiting for this view to close, in order to be replaced or closed."""
-        return self._is_wanted()
+    def close(self) -> None: ...
 
 
 def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
@@ -305,6 +320,14 @@ class Store:
         # The write transaction's caches of decoded rows (`Reads.shared`). Code that writes a table must also update
         # that table's cache.
         self.shared: dict[type, Any] = {}
+        # The keys that the write transaction has put or deleted. Open scans rely on it, so a running node writes only
+        # through `Writer` or `put`. It is kept even without a scan, since one may begin amid the transaction.
+        self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
+        # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
+        self.scans: set[OpenScan] = set()
+        self.between_commits = threading.Lock()
+        # Whether the store holds only a placeholder until the next `install`; see placeholder.py.
+        self._is_placeholder = False
         # The id of the commit that was read last, with the caches that its views share, on all threads.
         self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
@@ -325,9 +348,12 @@ class Store:
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
         check_structure(path / "data.mdb")
-        # An interrupted `install` leaves this file behind.
-        (path / STAGED_NAME).unlink(missing_ok=True)
+        self._remove_leftovers()
         self._open()
+
+    def _remove_leftovers(self) -> None:
+        """Removes the file that an interrupted `install` leaves behind."""
+        (self.path / STAGED_NAME).unlink(missing_ok=True)
 
     @property
     def write(self) -> lmdb.Transaction[bytes]:
@@ -336,6 +362,11 @@ class Store:
         if self._write is None:
             self._write = self._env.begin(write=True)
         return self._write
+
+    def put(self, table: Table, key: bytes, value: bytes) -> None:
+        """Writes a row that is no part of the digest."""
+        self.write.put(key, value, db=table)
+        self.written[table].append(key)
 
     def write_deferred(self) -> None:
         while self.deferred:
@@ -348,31 +379,38 @@ class Store:
         if self._write is not None:
             began_s = time.monotonic()
             try:
-                self._write.commit()
+                with self.between_commits:
+                    for scan in self.scans.copy():
+                        scan.before_commit(self.written)
+                    self._write.commit()
             except CORRUPTION_ERRORS as error:
                 raise StoreCorrupt(f"{self.path / 'data.mdb'} is corrupt: {error}") from error
             self._write = None
+            self.written.clear()
             self.commits.observe(time.monotonic() - began_s)
 
     def abort(self) -> None:
         """Discards the writes since the last commit."""
         self.deferred.clear()
+        self.written.clear()
         self.shared.clear()
         if self._write is not None:
             self._write.abort()
             self._write = None
 
     @contextmanager
-    def read(self) -> Iterator[View]:
+    def read(self, *, allow_placeholder: bool = False) -> Iterator[View]:
         """Opens a view of the latest commit. Waits while `install` replaces the files.
 
-        Raises NodeDraining if the store is closed. Corruption that LMDB finds inside the `with` block is recorded in
-        `corruption`, and raised as StoreCorrupt.
+        Raises NodeDraining if the store is closed, and NodeNotReady if it holds a placeholder. Corruption that LMDB
+        finds inside the `with` block is recorded in `corruption`, and raised as StoreCorrupt.
         """
         with self._gate:
             self._gate.wait_for(lambda: not self._replacing)
             if self._closed:
                 raise NodeDraining()
+            if self._is_placeholder and not allow_placeholder:
+                raise NodeNotReady("This node has discarded its outdated state, and is fetching the leader's.")
             self._readers += 1
         try:
             with self._begin_reading() as txn:
@@ -399,7 +437,7 @@ class Store:
 
     def reusable_bytes(self) -> int:
         """Returns the disk space that the file's free pages occupy. Any thread may call it."""
-        with self.read() as view:
+        with self.read(allow_placeholder=True) as view:
             used, page = view.used_bytes, self._env.stat()["psize"]
             length = (self._env.info()["last_pgno"] + 1) * page
             return max(0, min(length, disk_space.allocated_bytes(self.path / "data.mdb")) - used)
@@ -411,20 +449,10 @@ class Store:
         """
         if self._write is not None:
             raise ImpossibleState("an open write transaction may be using pages that are listed as free")
-        # A freed page may still be needed by an open reader, or by the commit before the last, to which a power loss
-        # may return the store. LMDB spares the same pages (mdb_find_oldest). The columns of its reader table are
-        # process, thread and transaction id.
-        columns = (line.split()[-1] for line in self._env.readers().splitlines())
-        oldest = min([self._env.info()["last_txnid"], *(int(commit) for commit in columns if commit.isdigit())])
+        oldest = disk_space.oldest_needed_commit(self._env)
         return disk_space.release_free_pages(
             self.path / "data.mdb", freed_before=oldest, wanted_bytes=wanted_bytes, within_s=within_s
         )
-
-    def open_detached_view(self) -> DetachedView:
-        """Opens a view of the latest commit for use on another thread. Raises NodeDraining if the store is closed."""
-        stack = ExitStack()
-        view = stack.enter_context(self.read())
-        return DetachedView(view, stack.close, lambda: self._replacing or self._closed)
 
     def copy_to(self, path: Path) -> meta_rows.StateRow:
         """Writes a compacted, synced copy of the latest commit to a new file, and returns the copy's `View.state`.
@@ -465,8 +493,8 @@ class Store:
         ) as target:
             _copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
-    def install(self, path: Path) -> None:
-        """Replaces the whole store with a file from `copy_to`, which is moved into place.
+    def install(self, path: Path, *, is_placeholder: bool = False) -> None:
+        """Replaces the whole store with an image (image.py) or a file from `copy_to`, which is moved into place.
 
         Call it on the writing thread. Uncommitted writes are discarded. The call waits for the open views, and new
         readers wait for the call. If the file is corrupt, it raises StoreCorrupt and leaves the store unchanged.
@@ -478,7 +506,7 @@ class Store:
             os.fsync(file.fileno())
         with self._gate:
             self._replacing = True
-            self._gate.wait_for(lambda: self._readers == 0)
+        self._end_reads()
         # If reopening fails, the store stays closed.
         self._closed = True
         try:
@@ -487,7 +515,7 @@ class Store:
             staged.replace(self.path / "data.mdb")
             sync_directory(self.path)
             self._open()
-            self._closed = False
+            self._closed, self._is_placeholder = False, is_placeholder
         finally:
             with self._gate:
                 self._replacing = False
@@ -497,9 +525,21 @@ class Store:
         """Closes the store, and discards uncommitted writes. Waits for the open views, and refuses new ones."""
         with self._gate:
             self._closed = True
-            self._gate.wait_for(lambda: self._readers == 0)
+        self._end_reads()
         self.abort()
         self._env.close()
+
+    def _end_reads(self) -> None:
+        """Ends all scans, and waits for the open views. New views must already be shut out."""
+        self._close_scans()
+        with self._gate:
+            self._gate.wait_for(lambda: self._readers == 0)
+        # One of those views may have begun a scan.
+        self._close_scans()
+
+    def _close_scans(self) -> None:
+        for scan in self.scans.copy():
+            scan.close()
 
     def _open(self) -> None:
         self._shared_by_views = -1, {}
@@ -603,7 +643,7 @@ def _check_copy(path: Path, map_size: int) -> None:
         environment.close()
 
 
-def _copy_rows(tables: Mapping[str, Iterable[_Row]], target: lmdb.Environment) -> None:
+def _copy_rows(tables: Mapping[str, Iterable[Row]], target: lmdb.Environment) -> None:
     """Writes the rows of each named table, in key order, into an empty environment, and syncs it. Raises lmdb.Error.
 
     This is the fallback of `Store.copy_to`. It is slower than LMDB's compacting copy, but also works for a file with
@@ -619,8 +659,8 @@ def _copy_rows(tables: Mapping[str, Iterable[_Row]], target: lmdb.Environment) -
     target.sync(True)
 
 
-def _batches(table_rows: Iterable[_Row]) -> Iterator[list[_Row]]:
-    batch: list[_Row] = []
+def _batches(table_rows: Iterable[Row]) -> Iterator[list[Row]]:
+    batch: list[Row] = []
     size = 0
     for key, value in table_rows:
         batch.append((key, value))

@@ -6,7 +6,7 @@ Two stores that received the same calls in the same order have the same digest, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from itertools import chain, islice, repeat
 from typing import Protocol, Self, cast
 
@@ -14,8 +14,10 @@ import lmdb
 import xxhash
 
 from raftsched.model.errors import ImpossibleState
+from raftsched.store.arrays import Ints
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 from raftsched.store.files.large_values import LargeValueCursor, wrapped
+from raftsched.store.files.prefetch import FEWEST_VALUES, Prefetcher
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -35,6 +37,8 @@ class Writer:
 
     Invariant: every write outside `uncounted` goes into the digest and into `written_rows`. The batch methods hash
     their rows differently from `put`, so replacing one with another changes the digest.
+
+    Invariant: every write, counted or not, adds its keys to `Store.written`.
     """
 
     def __init__(self, store: Store) -> None:
@@ -42,6 +46,8 @@ class Writer:
         self.tables: Tables = store.tables
         self.shared = store.shared
         self._tags = store.tags
+        self.prefetcher = Prefetcher(store.path / "data.mdb")
+        self._written = store.written
         self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
         self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
@@ -72,6 +78,9 @@ class Writer:
         if table in self._with_large_values:
             return LargeValueCursor(self._store.write.cursor(table)).get(key)
         return self._store.write.get(key, None, table)
+
+    def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
+        return LargeValueCursor(self._store.write.cursor(table)).get_part(key, start, stop)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, value) for the keys that exist, in the requested order."""
@@ -107,6 +116,11 @@ class Writer:
             if len(found) != end or cursor.key() != wanted[end - 1]:
                 raise ImpossibleState("rows are missing that others refer to")
         return found
+
+    def prefetching(self, name: str, ids: Ints) -> AbstractContextManager[None]:
+        """Wraps the reads or deletes of these ids in the named table, which may have large values; see prefetch.py."""
+        has_large_values = len(ids) >= FEWEST_VALUES and self._has_large_values(getattr(self.tables, name))
+        return self.prefetcher.batch(name, ids, large_values=has_large_values)
 
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table, in constant time."""
@@ -145,6 +159,7 @@ class Writer:
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)
         self._hash.update(self._tags[table] + key + value)
+        self._written[table].append(key)
         self.written_rows += 1
 
     def note(self, table: lmdb._Database, change: bytes) -> None:
@@ -153,18 +168,21 @@ class Writer:
 
     def put_noted(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)
+        self._written[table].append(key)
         self.written_rows += 1
 
     def put_many_noted(
         self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[bytes | memoryview]
     ) -> None:
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Like calling `put` for each row, with the same digest, in a third of the time."""
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
         self._hash.update(b"".join(chain.from_iterable(zip(repeat(self._tags[table]), keys, values))))
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def put_many(
@@ -178,12 +196,14 @@ class Writer:
         if added != len(keys):
             raise ImpossibleState(f"{len(keys) - added} of {len(keys)} rows could not be put in order")
         self._count(table, b"+", b"".join(keys), b"".join(values))
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def put_same(self, table: lmdb._Database, keys: Sequence[bytes], value: bytes) -> None:
         """Writes the same value under all keys."""
         self._store.write.cursor(table).putmulti(zip(keys, repeat(value)))
         self._count(table, b"=", b"".join(keys), value)
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
@@ -191,19 +211,19 @@ class Writer:
         deleted = self._store.write.delete(key, db=table)
         if deleted:
             self._count(table, b"-", key, b"")
+            self._written[table].append(key)
             self.written_rows += 1
         return deleted
 
     def delete_many(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
         """Deletes rows that must exist. Raises ImpossibleState if one does not."""
         cursor = self._store.write.cursor(table)
-        if self._has_large_values(table):
-            LargeValueCursor(cursor).prepare_deletes(keys)
         for key in keys:
             if not cursor.set_key(key):
                 raise ImpossibleState("a row to delete is missing")
             cursor.delete()
         self._count(table, b"-", b"".join(keys), b"")
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def delete_adjacent(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
@@ -218,6 +238,7 @@ class Writer:
             raise ImpossibleState("rows to delete are not adjacent")
         delete()
         self._count(table, b"-", b"".join(keys), b"")
+        self._written[table].extend(keys)
         self.written_rows += len(keys)
 
     def _has_large_values(self, table: lmdb._Database) -> bool:

@@ -10,6 +10,7 @@ from typing import Any
 
 import lmdb
 
+from raftsched.raft.ports import Shortage
 from raftsched.store.environment import Store
 from tests.sim.world.timeline import SECOND_US, Timeline
 
@@ -29,6 +30,9 @@ class Disk:
         self.is_full = False
         # Installing the next received snapshot will fail.
         self.will_fail_install = False
+        # Whether a snapshot fits only in place of the node's state, and whether there is such a state.
+        self.is_tight = False
+        self.has_state: Callable[[], bool] = lambda: False
         # A write has failed. The node may notice only after the disk has free space again.
         self.has_failed = False
         self.latency_us = QUICK_US
@@ -44,6 +48,9 @@ class Disk:
         if self.is_full:
             self.has_failed = True
             raise lmdb.DiskError("No space left on device")
+
+    def find_room(self, needed_bytes: int) -> Shortage | None:
+        return Shortage(needed_bytes, needed_bytes) if self.is_tight and self.has_state() else None
 
     def lose_power(self, rng: random.Random) -> bool:
         """May undo the state's newest commit, and returns whether it did. The store must be closed."""
@@ -125,11 +132,11 @@ class SimStore(Store):
         self._disk.check()
         super().commit()
 
-    def install(self, path: Path) -> None:
+    def install(self, path: Path, *, is_placeholder: bool = False) -> None:
         if self._disk.will_fail_install:
             self._disk.will_fail_install, self._disk.has_failed = False, True
             raise lmdb.DiskError("Input/output error")
-        super().install(path)
+        super().install(path, is_placeholder=is_placeholder)
 
 
 class SimBackground:

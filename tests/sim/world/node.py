@@ -208,6 +208,7 @@ class SimNode:
             return
         # Startup has verified the whole log, so any corrupted bytes are no longer in use.
         self.was_corrupted = False
+        self.disk.is_tight = (self.number + self.lives) % 2 == 0
         self._core.open(engine)
         self.core = self._core
         self._witness.node_started(self.number, term=engine.log.term, applied_index=engine.machine.applied_index)
@@ -257,6 +258,9 @@ class SimNode:
             snapshot_background=self._snapshot_work,
             listener=self._core,
             release=self.release,
+            find_room=self.disk.find_room,
+            # Small chunks let the state change, and faults strike, amid a transfer.
+            snapshot_chunk_bytes=32 << 10,
         )
 
     def crash(self, *, loses_power: bool = False) -> None:

@@ -16,6 +16,7 @@ from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
+from tests.snapshots import write_snapshot
 from tests.unit.node.engines import open_engine, run_until
 
 OWNER = Identity("new", 1)
@@ -45,13 +46,13 @@ def backup(tmp_path: Path) -> Path:
     copy = tmp_path / "copy"
     with Store.read(machine._store) as view:
         state = view.state()
-    machine.snapshot_to(copy)
+    write_snapshot(machine, copy)
     machine.close()
     header = describe(state, size=copy.stat().st_size, cluster_id="old", node=1, version="0")
     path = tmp_path / "backup"
-    path.write_bytes(b"".join(backup_chunks(header, copy)))
+    path.write_bytes(b"".join(backup_chunks(header, [copy.read_bytes()])))
     other = dataclasses.replace(header, index=3)
-    (tmp_path / "other").write_bytes(b"".join(backup_chunks(other, copy)))
+    (tmp_path / "other").write_bytes(b"".join(backup_chunks(other, [copy.read_bytes()])))
     return path
 
 

@@ -3,7 +3,6 @@
 A cluster also verifies itself at its interval, even when its nodes restart more often than that.
 """
 
-import itertools
 import random
 import shutil
 import threading
@@ -24,8 +23,9 @@ from raftsched.node.verification import Verifications
 from raftsched.raft.background import InlineBackground, ThreadBackground
 from raftsched.raft.log import RaftLog
 from raftsched.state.machine import Machine
-from raftsched.store.environment import Store
+from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.v1 import cluster_pb2
+from tests.snapshots import write_snapshot
 from tests.unit.dispatch.support import ManualClock
 from tests.unit.node.listeners import NullListener
 from tests.unit.raft.support import MemoryTransport
@@ -164,7 +164,7 @@ def test_a_verification_reads_every_row_and_every_entry(node: Node) -> None:
     assert view.state == ALONE
     assert view.log_entries == 1
     with node.store.read() as read:
-        assert view.state_rows == sum(read.entries(getattr(read.tables, name)) for name in read.tables.__slots__)
+        assert view.state_rows == sum(read.entries(getattr(read.tables, name)) for name in TABLE_NAMES)
     assert view.state_rows > JOBS
 
 
@@ -309,7 +309,7 @@ def test_an_unexpected_error_stops_the_node(node: Node) -> None:
 def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> None:
     node.verify()
     copy = tmp_path / "copy"
-    node.machine.snapshot_to(copy)
+    write_snapshot(node.machine, copy)
     reading, resume = threading.Event(), threading.Event()
 
     class Slow(ThreadBackground):
@@ -327,22 +327,22 @@ def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> No
     node.verifications = node.make(cpu_fraction=1.0)
     node.verifications.start()
     assert reading.wait(DEADLINE_S)
-    # The installation waits for the scan, which notices that it blocks the store, and aborts.
-    threading.Timer(0.05, resume.set).start()
     node.machine.install_snapshot(copy)
+    resume.set()
     assert ended.wait(DEADLINE_S)
     node.verifications.poll()
     assert node.state == CANCELLED
 
 
-@pytest.mark.parametrize(("left_mib", "state", "problem"), [(50, ALONE, ""), (49, CANCELLED, "49 MiB are left")])
+@pytest.mark.parametrize(("left_mib", "state", "problem"), [(1, ALONE, ""), (0, CANCELLED, "0 MiB are left")])
 def test_a_scan_that_would_fill_the_disk_is_aborted_and_the_node_keeps_serving(
     node: Node, monkeypatch: pytest.MonkeyPatch, left_mib: int, state: int, problem: str
 ) -> None:
-    """While the state is being read, LMDB does not reuse freed pages, so the file grows."""
-    free_mib = itertools.chain([100, 90], itertools.repeat(left_mib))
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=next(free_mib) << 20))
-    node.verify()
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=left_mib << 20, total=1 << 30))
+    node.verifications.start()
+    node.create(1)
+    node.machine.commit()
+    node.background.run_all()
     view = node.verifications.view()
     assert view is not None
     assert view.state == state

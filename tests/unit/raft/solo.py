@@ -7,6 +7,7 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_records import checksum
+from raftsched.raft.ports import Shortage
 from raftsched.raft.recovery import QUERY_EVERY_S
 from raftsched.raft.replica import Replica
 from raftsched.state.results import Effects
@@ -47,6 +48,8 @@ class Solo:
         self.machine = ChainMachine(directory / "state.json")
         self.transport = MemoryTransport()
         self.effects: list[Effects] = []
+        # What the disk lacks for a snapshot while the node has its state.
+        self.shortage: Shortage | None = None
         self.replica = Replica(
             timed_config(node_id=1, peers=range(1, nodes + 1), snapshot_dir=directory / "snapshots", **settings),
             log=self.log,
@@ -56,6 +59,7 @@ class Solo:
             rng=rng or random.Random(1),
             on_effects=self.effects.append,
             background=self.files,
+            find_room=lambda _bytes: self.shortage if self.machine.applied_index else None,
         )
         self.peers = range(2, nodes + 1)
         for number in self.peers:

@@ -9,7 +9,7 @@ import random
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -83,6 +83,23 @@ class ManualBackground:
     def close(self) -> None:
         self.waiting.clear()
         self.ended.clear()
+
+
+class TextSnapshot:
+    """A state's JSON, padded so that it needs several chunks."""
+
+    def __init__(self, text: str, passes: int) -> None:
+        state = json.loads(text)
+        self.index, self.term = state.get("index", 0), state.get("term", 0)
+        self._data, self._passes = text.encode() + b" " * 3_000, passes
+        self.size, self.head = 3_000, bytes(2)
+
+    def pieces(self) -> Iterator[bytes]:
+        self._passes -= 1
+        assert self._passes >= 0
+        yield self.head
+        yield self._data[2:]
+        self.size, self.head = len(self._data), self._data[:2]
 
 
 class ChainMachine:
@@ -169,12 +186,14 @@ class ChainMachine:
         with suppress(FileNotFoundError):
             os.replace(self.path.with_suffix(".before"), self.path)
 
-    def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        # The file is padded, so that it needs several chunks.
-        text = self.path.read_text() if self.path.exists() else "{}"
-        path.write_text(text + " " * 3_000)
-        state = json.loads(text)
-        return state.get("index", 0), state.get("term", 0), state.get("chain", "").encode()
+    def open_snapshot(self, *, passes: int) -> AbstractContextManager[TextSnapshot]:
+        return nullcontext(TextSnapshot(self.path.read_text() if self.path.exists() else "{}", passes))
+
+    def discard(self) -> None:
+        assert not self.is_applying
+        self.path.with_suffix(".before").unlink(missing_ok=True)
+        self._write(json.dumps({"membership_index": self.membership[0], "membership": self.membership[1].hex()}))
+        self._load()
 
     def install_snapshot(self, path: Path) -> None:
         assert not self.is_applying

@@ -217,7 +217,9 @@ def test_a_state_that_was_lost_comes_back_from_the_leader_and_the_log_stays(tmp_
 def test_a_snapshot_transfer_resumes_after_a_lost_chunk(tmp_path: Path) -> None:
     leader = leader_with_state(tmp_path / "leader")
     follower = Solo(tmp_path / "follower")
-    chunks = chunks_from(leader)
+    leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
+    leader.tick()
+    chunks = leader.transport.take(to=2, body="snapshot_chunk")
     for chunk in (chunks[0], *chunks[2:]):
         follower.replica.receive(2, chunk)
         follower.tick()
@@ -225,7 +227,9 @@ def test_a_snapshot_transfer_resumes_after_a_lost_chunk(tmp_path: Path) -> None:
     assert responses[0].received == 1_000
     assert all(response.rewind and response.received == 1_000 for response in responses[1:])
     leader.receive(2, snapshot_reply=responses[-1])
-    leader.tick()
+    for _ in range(3):
+        leader.accept(3, 1)
+        leader.tick(after_s=1)
     (again,) = leader.transport.take(to=2, body="snapshot_chunk")[:1]
     assert again.snapshot_chunk.offset == 1_000
     leader.close()
@@ -263,11 +267,11 @@ def test_a_snapshot_that_cannot_be_made_leaves_the_leader_leading(
 ) -> None:
     leader = leader_with_state(tmp_path)
 
-    def fail(_: Path) -> None:
+    def fail(**_: int) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(leader.machine, "snapshot_to", fail)
+        patch.setattr(leader.machine, "open_snapshot", fail)
         assert chunks_from(leader) == []
     assert leader.replica.is_leader
     for _ in range(70):

@@ -298,34 +298,21 @@ def test_compaction_does_not_wait_for_a_connected_follower_that_never_responds(t
     leader.close()
 
 
-def test_an_unused_snapshot_is_deleted_in_the_background(tmp_path: Path) -> None:
-    """Deleting a large file takes longer than followers wait for a heartbeat."""
+def test_a_snapshot_that_cannot_be_made_is_not_tried_again_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     leader = leader_with_state(tmp_path)
-    last = chunks_from(leader)[-1].snapshot_chunk
-    (copy,) = (tmp_path / "snapshots").iterdir()
-    leader.files.is_automatic = False
-    leader.receive(2, snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, installed_index=last.index))
-    wait(leader, 40, responding=(2, 3))
-    assert copy.exists()
-    leader.files.run_all()
-    assert not copy.exists()
-    leader.close()
+    tries: list[int] = []
 
-
-def test_a_copy_that_cannot_be_made_is_not_tried_again_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    leader = leader_with_state(tmp_path)
-    tries: list[Path] = []
-
-    def fail(path: Path) -> tuple[int, int, bytes]:
-        path.write_bytes(b"half")
-        tries.append(path)
+    def fail(*, passes: int) -> None:
+        tries.append(passes)
         raise OSError("no space left on device")
 
-    monkeypatch.setattr(leader.machine, "snapshot_to", fail)
+    monkeypatch.setattr(leader.machine, "open_snapshot", fail)
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))
     wait(leader, 50, responding=(2, 3))
     assert len(tries) == 1
-    assert not tries[0].exists()
+    assert leader.replica.snapshot_problem == "could not send node 2 a snapshot: no space left on device"
     wait(leader, 20, responding=(2, 3))
     assert len(tries) == 2
     leader.close()
@@ -384,4 +371,17 @@ def test_a_follower_that_missed_the_election_catches_up_from_the_log(tmp_path: P
     leader.tick()
     (rest,) = leader.transport.take(to=2)
     assert (rest.append.prev_index, len(rest.append.entries)) == (lacks_from, 3)
+    leader.close()
+
+
+def test_a_transfer_is_abandoned_before_its_log_entries_fill_the_disk(tmp_path: Path) -> None:
+    leader = leader_with_state(tmp_path, log_keep_bytes=10_000)
+    chunks_from(leader)
+    leader.replica.on_low_disk()
+    load(leader, 20, size=1_000)
+    assert leader.log.size_bytes > 20_000
+    leader.replica.on_low_disk()
+    load(leader, 2)
+    assert leader.log.size_bytes <= 10_000
+    assert "no space for the log" in leader.replica.snapshot_problem
     leader.close()

@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.store import id_columns, keys
+from tests.snapshots import write_snapshot
 from tests.soak import seeds
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, profile
 
@@ -241,7 +242,7 @@ def test_no_command_stops_a_machine_and_all_machines_agree(
         if step % 20 == 19:
             node.machine.commit()
             snapshot = tmp_path / f"snapshot-{step}"
-            node.machine.snapshot_to(snapshot)
+            write_snapshot(node.machine, snapshot)
             installed.node.machine.install_snapshot(snapshot)
     assert restarted.node.dump() == node.dump()
     assert installed.node.dump() == node.dump()

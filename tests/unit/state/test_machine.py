@@ -12,6 +12,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.results import Rejected
 from raftsched.store import id_columns, keys
+from tests.snapshots import write_snapshot
 from tests.unit.state.support.machines import (
     ALL_SHARDS,
     MINUTE_MS,
@@ -232,11 +233,11 @@ def test_a_snapshot_taken_on_another_thread_installs_as_the_same_state(node: Nod
     expected, digest, index = node.dump(), node.machine.digest, node.machine.applied_index
     node.create(3)
     snapshot = tmp_path / "snapshot"
-    found: list[tuple[int, int, bytes]] = []
-    thread = threading.Thread(target=lambda: found.append(node.machine.snapshot_to(snapshot)))
+    found: list[tuple[int, int]] = []
+    thread = threading.Thread(target=lambda: found.append(write_snapshot(node.machine, snapshot)))
     thread.start()
     thread.join()
-    assert found == [(index, 1, digest)]
+    assert found == [(index, 1)]
 
     other = Node(tmp_path / "other", node_id=9)
     other.create(7, queue="soon gone")
@@ -258,7 +259,7 @@ def test_a_corrupt_snapshot_is_refused_and_the_state_kept(node: Node, tmp_path: 
     node.machine.commit()
     expected = node.dump()
     snapshot = tmp_path / "snapshot"
-    node.machine.snapshot_to(snapshot)
+    write_snapshot(node.machine, snapshot)
     whole = snapshot.read_bytes()
     snapshot.write_bytes(
         {

@@ -79,7 +79,7 @@ class InitialGrants:
                 logger.warning("auth.initial_tokens_file: cannot %s: %s", what, result.error)
 
     def _has_access_mode(self) -> bool:
-        with self._core.store.read() as view:
+        with self._core.store.read(allow_placeholder=True) as view:
             return view.get(view.tables.meta, meta_keys.META_ACCESS_MODE) is not None
 
 

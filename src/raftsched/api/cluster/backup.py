@@ -1,28 +1,30 @@
 """Streams a backup of the node's state, for the Backup call of ClusterService.
 
-The store is first copied to a temporary file, and the stream reads that copy. A slow client therefore does not keep a
-read transaction open on the live store.
+The state is read twice, and never copied: the first pass finds the size and the root pages, with which the file begins.
 """
 
 import asyncio
 import errno
-import uuid
-from collections.abc import AsyncGenerator, Callable
-from pathlib import Path
+from collections.abc import AsyncGenerator, Callable, Iterator
+from itertools import islice
 from typing import TypeVar
 
 from raftsched.api.ports import Core
 from raftsched.model.errors import DiskFull, TooManyRequests
 from raftsched.state.queries.cluster import backup_contents
-from raftsched.store.environment import Store, level_of, read_copy
-from raftsched.store.files.backup_file import backup_chunks, describe
+from raftsched.store.files.backup_file import backup_chunks
+from raftsched.store.image import Image
+from raftsched.store.scan import Scan
 from raftsched.v1.cluster_pb2 import BackupResponse
 
 T = TypeVar("T")
 
+# The pieces that are read in one call on a thread. A busy event loop takes milliseconds to start the next call.
+_PIECES_AT_ONCE = 8
+
 
 class Backups:
-    """Makes a server's backups, one at a time, since each needs as much free disk space as the state occupies."""
+    """Makes a server's backups, one at a time, since each reads the whole state."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -34,46 +36,42 @@ class Backups:
         if self._receiver:
             raise TooManyRequests(f"This node is already making a backup for {self._receiver}.")
         self._receiver = receiver
-        store = self._core.store
-        copy = _copy_path(store)
+        scan = Scan(self._core.store, passes=2)
         try:
             known = await self._core.status()
-            try:
-                state = await _run_to_completion(lambda: store.copy_to(copy))
-            except OSError as error:
-                if error.errno == errno.ENOSPC:
-                    raise DiskFull(
-                        f"node {known.node_id} has too little free space for a backup: {error.strerror}"
-                    ) from error
-                raise
-            with read_copy(copy) as view:
-                level, contents = level_of(view), backup_contents(view)
-            header = describe(
-                state,
-                size=copy.stat().st_size,
-                cluster_id=known.cluster_id,
-                node=known.node_id,
-                version=known.version,
-                level=level,
+            image, contents = await _run_to_completion(
+                lambda: scan.begin(lambda view: (Image(view, scan.batches), backup_contents(view)))
             )
-            # The file was just written and is in the page cache, so reading a chunk blocks the event loop for well
-            # under a millisecond.
-            for number, piece in enumerate(backup_chunks(header, copy)):
-                yield BackupResponse(data=piece, contents=None if number else contents)
+            first_pass = image.pieces()
+            while await _take_some(first_pass):
+                pass
+            header = image.backup_header(cluster_id=known.cluster_id, node=known.node_id, version=known.version)
+            chunks = iter(backup_chunks(header, image.pieces()))
+            yield BackupResponse(data=next(chunks), contents=contents)
+            while some := await _take_some(chunks):
+                for chunk in some:
+                    yield BackupResponse(data=chunk)
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                raise DiskFull(f"the node has too little free space for a backup: {error.strerror}") from error
+            raise
         finally:
             try:
-                # Deleting a large file takes seconds. Do it on a thread, so that the event loop still receives worker
-                # heartbeats.
-                await _run_to_completion(lambda: copy.unlink(missing_ok=True))
+                # Closing may delete a large file, which would keep the event loop from receiving worker heartbeats.
+                await _run_to_completion(scan.close)
             finally:
                 self._receiver = ""
+
+
+async def _take_some(pieces: Iterator[bytes]) -> list[bytes]:
+    return await _run_to_completion(lambda: list(islice(pieces, _PIECES_AT_ONCE)))
 
 
 async def _run_to_completion(call: Callable[[], T]) -> T:
     """Runs `call` on a thread and waits for it to finish, even if the task is cancelled. Cancellation is raised
     afterwards.
 
-    A copy in progress cannot be interrupted, and its file can be deleted only once the copy has finished.
+    A thread cannot be interrupted, and a scan that it begins must not outlive the call.
     """
     running = asyncio.ensure_future(asyncio.to_thread(call))
     cancelled: asyncio.CancelledError | None = None
@@ -85,10 +83,3 @@ async def _run_to_completion(call: Callable[[], T]) -> T:
     if cancelled is not None:
         raise cancelled
     return running.result()
-
-
-def _copy_path(store: Store) -> Path:
-    """Returns a new path in the snapshot directory. That directory is cleared at startup, so a crash leaks no file."""
-    directory = store.path.parent / "snapshots"
-    directory.mkdir(exist_ok=True)
-    return directory / f"backup-{uuid.uuid4().hex}.snapshot"

@@ -100,7 +100,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
 
     def _status(self, known: ClusterView) -> cluster_pb2.GetStatusResponse:
         machine = self._core.machine
-        with self._core.store.read() as view:
+        with self._core.store.read(allow_placeholder=True) as view:
             now = counts(view)
             other_rows = kept(view)
             oldest = oldest_due_ms(view)

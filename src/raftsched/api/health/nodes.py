@@ -23,14 +23,29 @@ _WORDS: dict[int, tuple[str, str]] = {
     cluster_pb2.NODE_HEALTH_STALLED: ("has stalled", "Check its disk and its log."),
 }
 _TRANSIENT = (cluster_pb2.NODE_HEALTH_DRAINING, cluster_pb2.NODE_HEALTH_JOINING, cluster_pb2.NODE_HEALTH_BEHIND)
+_MAKE_ROOM = "Free space on its disk, or enlarge the disk. The transfer then starts again by itself."
 _CHECK = "Check its process, its log and the network before another node fails."
 
 
 def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
-    """Yields the problems of this node, then those of its peers, and then one for all overloaded nodes.
+    """Yields blocked snapshots, the problems of this node and of its peers, and then one for all overloaded nodes.
 
     Peers are omitted if this node is diverged, stalled or not a member, since its view of them is then unreliable.
     """
+    blocked = {
+        peer.node_id: f"Node {peer.node_id} {peer.snapshot_problem}."
+        for peer in known.peers
+        if peer.snapshot_problem and peer.connected and not peer.is_silent
+    }
+    for node, summary in blocked.items():
+        yield problem("NODE", summary, _MAKE_ROOM, node=node)
+    for found in _other_problems(known):
+        # Waiting does not help a node whose snapshot is blocked.
+        if found.next_step != _WAIT or blocked.keys().isdisjoint((found.node, known.leader_id)):
+            yield found
+
+
+def _other_problems(known: ClusterView) -> Iterator[HealthProblem]:
     if known.health != cluster_pb2.NODE_HEALTH_SERVING:
         yield _unhealthy_node(known.node_id, known.health)
     if known.health in (*_TRANSIENT, cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_NO_QUORUM):

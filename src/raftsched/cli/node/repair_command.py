@@ -41,7 +41,8 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
 
     Stop the node, run this command, and start the node again. The command moves the node's state into a new
     subdirectory, damaged-TIME, along with the log if the log is corrupt. The restarted node remains a member of the
-    cluster and fetches the missing data from the leader. Delete the subdirectory once the node serves again.
+    cluster and fetches the missing data from the leader. Delete the subdirectory once the node serves again. The node
+    itself deletes the state in it if the leader's snapshot does not fit otherwise.
 
     The other nodes must have the data that this node discards. A node without its log does not count towards a quorum
     until it has recovered. Repair one node at a time. Never move aside the logs of a majority, or the state of all

@@ -234,7 +234,7 @@ class ChangeReply(_message.Message):
     def __init__(self, id: _Optional[int] = ..., index: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("transfer", "index", "index_term", "size", "sha256", "offset", "data")
+    __slots__ = ("transfer", "index", "index_term", "size", "sha256", "offset", "data", "is_single_pass", "head")
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     INDEX_TERM_FIELD_NUMBER: _ClassVar[int]
@@ -242,6 +242,8 @@ class SnapshotChunk(_message.Message):
     SHA256_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    IS_SINGLE_PASS_FIELD_NUMBER: _ClassVar[int]
+    HEAD_FIELD_NUMBER: _ClassVar[int]
     transfer: int
     index: int
     index_term: int
@@ -249,18 +251,22 @@ class SnapshotChunk(_message.Message):
     sha256: bytes
     offset: int
     data: bytes
-    def __init__(self, transfer: _Optional[int] = ..., index: _Optional[int] = ..., index_term: _Optional[int] = ..., size: _Optional[int] = ..., sha256: _Optional[bytes] = ..., offset: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
+    is_single_pass: bool
+    head: bytes
+    def __init__(self, transfer: _Optional[int] = ..., index: _Optional[int] = ..., index_term: _Optional[int] = ..., size: _Optional[int] = ..., sha256: _Optional[bytes] = ..., offset: _Optional[int] = ..., data: _Optional[bytes] = ..., is_single_pass: bool = ..., head: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotReply(_message.Message):
-    __slots__ = ("transfer", "received", "rewind", "corrupt", "installed_index")
+    __slots__ = ("transfer", "received", "rewind", "corrupt", "installed_index", "lacks_room")
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
     RECEIVED_FIELD_NUMBER: _ClassVar[int]
     REWIND_FIELD_NUMBER: _ClassVar[int]
     CORRUPT_FIELD_NUMBER: _ClassVar[int]
     INSTALLED_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LACKS_ROOM_FIELD_NUMBER: _ClassVar[int]
     transfer: int
     received: int
     rewind: bool
     corrupt: bool
     installed_index: int
-    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., corrupt: bool = ..., installed_index: _Optional[int] = ...) -> None: ...
+    lacks_room: bool
+    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., corrupt: bool = ..., installed_index: _Optional[int] = ..., lacks_room: bool = ...) -> None: ...

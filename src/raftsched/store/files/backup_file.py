@@ -1,12 +1,12 @@
 """Writes and reads backup files, which consist of a header, a copy of the store, and a checksum.
 
-Line 1 is "raftsched backup 1", and line 2 is the header as JSON. Then come `size` bytes: an LMDB file as Store.copy_to
-writes it. The last 32 bytes are the SHA-256 hash of everything before them.
+Line 1 is "raftsched backup 1", and line 2 is the header as JSON. Then come `size` bytes: an LMDB file
+(store/image.py). The last 32 bytes are the SHA-256 hash of everything before them.
 """
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import IO
@@ -60,17 +60,28 @@ def describe(
     )
 
 
-def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
-    """Yields the backup file for this copy of a store, in pieces that are small enough for one gRPC message each."""
+def backup_chunks(header: BackupHeader, image: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the backup file for this LMDB file, in pieces that are small enough for one gRPC message each."""
     checksum = hashlib.sha256()
     head = MAGIC + json.dumps(asdict(header)).encode() + b"\n"
     checksum.update(head)
     yield head
-    with copy.open("rb") as file:
-        while data := file.read(CHUNK_BYTES):
-            checksum.update(data)
-            yield data
+    for data in rechunked(image, CHUNK_BYTES):
+        checksum.update(data)
+        yield data
     yield checksum.digest()
+
+
+def rechunked(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
+    """Yields the same bytes in chunks of `size`. The last chunk may be shorter, but is not empty."""
+    pending = bytearray()
+    for piece in pieces:
+        pending += piece
+        while len(pending) >= size:
+            yield bytes(pending[:size])
+            del pending[:size]
+    if pending:
+        yield bytes(pending)
 
 
 def stated_bytes(first_piece: bytes) -> int | None:

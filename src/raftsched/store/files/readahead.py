@@ -12,7 +12,7 @@ import mmap
 import os
 import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -31,21 +31,14 @@ class Readahead:
         self._scans = 0
         self._add(0)
 
-    def scanning(self) -> AbstractContextManager[None]:
-        """Turns readahead on for the block."""
-        return self._counting(1)
-
-    def resting(self) -> AbstractContextManager[None]:
-        """Suspends the caller's `scanning` for the block, in which a throttled scan sleeps."""
-        return self._counting(-1)
-
     @contextmanager
-    def _counting(self, scans: int) -> Iterator[None]:
-        self._add(scans)
+    def scanning(self) -> Iterator[None]:
+        """Turns readahead on for the block."""
+        self._add(1)
         try:
             yield
         finally:
-            self._add(-scans)
+            self._add(-1)
 
     def _add(self, scans: int) -> None:
         with self._lock:

@@ -14,7 +14,7 @@ from raftsched.api.cluster import service as cluster_service
 from raftsched.api.cluster.backup import Backups
 from raftsched.client import Client
 from raftsched.dispatch.cluster_view import VerificationView
-from raftsched.model.errors import StoreCorrupt, TooManyRequests
+from raftsched.model.errors import DiskFull, StoreCorrupt, TooManyRequests
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import BackupHeader, read_backup
 from raftsched.store.jobs import job_table
@@ -34,8 +34,8 @@ async def fetch(api: Api, file: Path) -> BackupHeader:
     return read_backup(file)
 
 
-def leftovers(api: Api) -> list[Path]:
-    return list((api.core.store.path.parent / "snapshots").glob("*"))
+def leftovers(api: Api) -> list[object]:
+    return [*api.core.store.scans]
 
 
 async def test_a_backup_contains_every_confirmed_write(api: Api, tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ async def test_the_stated_contents_omit_deleted_jobs(api: Api) -> None:
     assert first.contents == cluster_pb2.BackupContents(jobs=2, access_mode="ACCESS_MODE_OPEN")
 
 
-async def test_the_temporary_copy_is_deleted_when_the_client_disconnects(api: Api) -> None:
+async def test_the_scan_ends_when_the_client_disconnects(api: Api) -> None:
     await create(api, 2_000)
     call = api.cluster.Backup(cluster_pb2.BackupRequest())
     await call.read()
@@ -81,13 +81,13 @@ async def test_the_temporary_copy_is_deleted_when_the_client_disconnects(api: Ap
     assert leftovers(api) == []
 
 
-async def test_the_temporary_copy_is_deleted_even_if_the_call_is_cancelled_during_deletion(tmp_path: Path) -> None:
+async def test_the_scan_ends_even_if_the_call_is_cancelled_while_it_closes(tmp_path: Path) -> None:
     core = LocalCore(tmp_path)
     core.machine.commit()
     backups = Backups(core)
     first = backups.stream("ipv4:10.0.0.9:50000")
     assert await anext(first)
-    # Occupy every thread of the pool, so that the deletion has to wait.
+    # Occupy every thread of the pool, so that closing has to wait.
     free = threading.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(1))
@@ -100,7 +100,7 @@ async def test_the_temporary_copy_is_deleted_even_if_the_call_is_cancelled_durin
     await busy
     with pytest.raises(asyncio.CancelledError):
         await ending
-    assert not list((core.store.path.parent / "snapshots").glob("*"))
+    assert not core.store.scans
     assert [piece async for piece in backups.stream("another")]
 
 
@@ -189,11 +189,16 @@ async def test_a_node_that_has_verified_nothing_says_so(api: Api) -> None:
     assert reported == cluster_pb2.GetVerificationResponse(node=1)
 
 
-async def test_a_backup_reports_a_disk_that_is_too_full_for_the_copy(
+async def test_a_backup_needs_space_only_for_rows_that_change_meanwhile(
     api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    await create(api, 3)
     usage = shutil.disk_usage("/")._replace(free=0)
     monkeypatch.setattr(shutil, "disk_usage", lambda _path: usage)
-    with pytest.raises(grpc.aio.AioRpcError, match="a copy of the state needs") as caught:
-        await fetch(api, tmp_path / "backup")
-    assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+    assert (await fetch(api, tmp_path / "backup")).jobs == 3
+    pieces = Backups(api.core).stream("client")
+    await anext(pieces)
+    await create(api, 3)
+    api.core.machine.commit()
+    with pytest.raises(DiskFull, match="rows that changed meanwhile"):
+        await anext(pieces)

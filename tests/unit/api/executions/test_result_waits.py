@@ -15,6 +15,7 @@ from raftsched.client.errors import from_rpc
 from raftsched.model import levels
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest
+from tests.snapshots import write_snapshot
 from tests.unit.api.access.support import bearer, two_teams
 from tests.unit.api.apply.support import run_all
 from tests.unit.api.http.support import serving_http
@@ -95,12 +96,12 @@ async def test_a_success_that_arrives_in_a_snapshot_ends_the_wait(
     await sdk.create("h")
     call = await waits.begin(api, job_ids=[1])
     (tmp_path / "leader/state").mkdir(parents=True)
-    api.core.machine.snapshot_to(tmp_path / "leader/state/data.mdb")
+    write_snapshot(api.core.machine, tmp_path / "leader/state/data.mdb")
     leader = LocalCore(tmp_path / "leader")
     leader.fire()
     leader.succeed(leader.lease(leader.open_session()))
     leader.machine.commit()
-    leader.machine.snapshot_to(tmp_path / "snapshot")
+    write_snapshot(leader.machine, tmp_path / "snapshot")
     leader.machine.close()
     api.core.machine.install_snapshot(tmp_path / "snapshot")
     assert [*(await call).outcomes] == [SUCCESS]

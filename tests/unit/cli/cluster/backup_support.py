@@ -16,5 +16,5 @@ def backup_of(state: StateRow, directory: Path, name: str) -> Path:
     store.copy_to(copy := directory / f"copy-{name}")
     store.close()
     header = describe(state, size=copy.stat().st_size, cluster_id="old", node=1, version="0")
-    (directory / name).write_bytes(b"".join(backup_chunks(header, copy)))
+    (directory / name).write_bytes(b"".join(backup_chunks(header, [copy.read_bytes()])))
     return directory / name

@@ -76,7 +76,7 @@ def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_p
     """A leftover corruption note would stop the new node, and advise the operator to discard the restored state."""
     (tmp_path / "copy").write_bytes(b"state")
     header = describe(StateRow(applied_index=1), size=5, cluster_id="old", node=1, version="0")
-    (tmp_path / "b").write_bytes(b"".join(backup_chunks(header, tmp_path / "copy")))
+    (tmp_path / "b").write_bytes(b"".join(backup_chunks(header, [(tmp_path / "copy").read_bytes()])))
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / left).touch()
     command = ["restore", str(tmp_path / "b"), "--data", str(tmp_path / "data"), "--id", "1", "--cluster-id", "new"]

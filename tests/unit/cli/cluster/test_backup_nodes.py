@@ -54,7 +54,7 @@ class Node(FakeNode):
         header = describe(
             StateRow(applied_index=1), size=self._backup.stat().st_size, cluster_id="c", node=1, version="0"
         )
-        for piece in backup_chunks(header, self._backup):
+        for piece in backup_chunks(header, [self._backup.read_bytes()]):
             yield cluster_pb2.BackupResponse(data=piece)
 
 

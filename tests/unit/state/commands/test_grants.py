@@ -18,6 +18,7 @@ from raftsched.v1.access_pb2 import (
     ROLE_EDITOR,
     Grant,
 )
+from tests.snapshots import write_snapshot
 from tests.unit.state.support.machines import Node
 
 
@@ -31,7 +32,7 @@ def test_a_snapshot_restores_the_grants_and_the_mode_and_notifies_the_watchers(t
     enforce = SetAccessMode(mode=ACCESS_MODE_ENFORCE, sign_in=SignIn(has_admin_token=True))
     node.batch(put("ü" * 200, "a"), put("gone", "b"), RevokeGrant(name="gone"), enforce)
     node.machine.commit()
-    node.machine.snapshot_to(tmp_path / "snapshot")
+    write_snapshot(node.machine, tmp_path / "snapshot")
     modes: list[int] = []
     other.machine.access_watchers.append(lambda: modes.append(other.machine.access.mode))
     other.machine.install_snapshot(tmp_path / "snapshot")

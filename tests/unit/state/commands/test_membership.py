@@ -5,6 +5,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.meta import meta_keys, meta_rows
+from tests.snapshots import write_snapshot
 from tests.unit.state.support.machines import Node
 
 FIRST, SECOND = b"\x0a\x04\x08\x01\x18\x01", b"\x0a\x04\x08\x02\x18\x01"
@@ -35,7 +36,7 @@ def test_a_committed_membership_survives_a_restart(node: Node) -> None:
 def test_the_membership_is_part_of_a_snapshot(node: Node, tmp_path: Path) -> None:
     change(node, FIRST)
     node.machine.commit()
-    node.machine.snapshot_to(tmp_path / "copy")
+    write_snapshot(node.machine, tmp_path / "copy")
     other = Node(tmp_path / "other", node_id=2)
     other.machine.install_snapshot(tmp_path / "copy")
     assert other.machine.membership == (1, FIRST)

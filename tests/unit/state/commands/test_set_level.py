@@ -9,6 +9,7 @@ from raftsched.model.errors import InvalidField, OtherFormat
 from raftsched.store import keys
 from raftsched.store.environment import level_of, read_copy
 from raftsched.store.meta import meta_keys
+from tests.snapshots import write_snapshot
 from tests.unit.state.support.machines import Node
 
 
@@ -55,7 +56,7 @@ def test_the_level_survives_a_restart_and_is_part_of_a_snapshot(first: Node, tmp
     first.do(SetLevel(level=2, release="0.2.0"))
     first.machine.commit()
     first.reopen()
-    first.machine.snapshot_to(tmp_path / "copy")
+    write_snapshot(first.machine, tmp_path / "copy")
     with read_copy(tmp_path / "copy") as copy:
         assert first.machine.level == level_of(copy) == 2
     other = Node(tmp_path / "other", level=1)

@@ -31,7 +31,7 @@ def header_of(copy: Path) -> BackupHeader:
 @pytest.fixture
 def backup(copy: Path, tmp_path: Path) -> Path:
     path = tmp_path / "backup"
-    path.write_bytes(b"".join(backup_chunks(header_of(copy), copy)))
+    path.write_bytes(b"".join(backup_chunks(header_of(copy), [copy.read_bytes()])))
     return path
 
 
@@ -80,6 +80,6 @@ def test_a_state_of_another_format_is_refused_with_the_version_that_reads_it(cop
     header = header_of(copy)
     other = BackupHeader(**{name: getattr(header, name) for name in header.__slots__} | {"state_format": 99})
     path = tmp_path / "other"
-    path.write_bytes(b"".join(backup_chunks(other, copy)))
+    path.write_bytes(b"".join(backup_chunks(other, [copy.read_bytes()])))
     with pytest.raises(OtherFormat, match=r"level 96.*raftsched 1\.0"):
         read_backup(path)

@@ -18,10 +18,8 @@ def test_readahead_is_on_while_any_scan_is_at_work(tmp_path: Path) -> None:
     with closing(Store(tmp_path / "a link" / "the state")) as store:
         assert not reads_ahead(store)
         with store.readahead.scanning():
-            with store.readahead.scanning(), store.readahead.resting():
+            with store.readahead.scanning():
                 assert reads_ahead(store)
-            with store.readahead.resting():
-                assert not reads_ahead(store)
             assert reads_ahead(store)
         assert not reads_ahead(store)
 

@@ -1,6 +1,5 @@
 import random
 import shutil
-import threading
 from pathlib import Path
 
 import lmdb
@@ -161,25 +160,6 @@ def test_corruption_that_a_reader_finds_is_recorded_for_the_owner(tmp_path: Path
         raise lmdb.CorruptedError("a page")
     assert "a page" in store.corruption
     store.close()
-
-
-def test_a_detached_view_outlives_commits_until_it_blocks_the_store(tmp_path: Path) -> None:
-    store = Store(tmp_path)
-    writer = Writer(store)
-    writer.put(writer.tables.jobs, b"1", b"")
-    store.commit()
-    held = store.open_detached_view()
-    writer.put(writer.tables.jobs, b"2", b"")
-    store.commit()
-    assert held.view.entries(held.view.tables.jobs) == 1
-    assert not held.is_blocking_store
-    closing = threading.Thread(target=store.close)
-    closing.start()
-    while not held.is_blocking_store:
-        assert closing.is_alive()
-    held.close()
-    held.close()
-    closing.join()
 
 
 def short_file(directory: Path) -> Path:

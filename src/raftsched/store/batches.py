@@ -1,0 +1,33 @@
+"""Reads a whole table in batches of a bounded size."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+
+import lmdb
+
+# A batch ends with the row that reaches either limit.
+BATCH_ROWS = 1_024
+BATCH_BYTES = 256 << 10
+
+Row = tuple[bytes, bytes]
+# Yields all rows of the table with this name, in key order. A batch may be empty.
+Batches = Callable[[str], Iterable[list[Row]]]
+
+
+def take_batch(rows: Iterator[Row]) -> list[Row]:
+    """Returns the next batch, which is empty only at the end of `rows`."""
+    batch, size = [], 0
+    for row in islice(rows, BATCH_ROWS):
+        batch.append(row)
+        size += len(row[1])
+        if size >= BATCH_BYTES:
+            break
+    return batch
+
+
+def batch_after(cursor: lmdb.Cursor[bytes], key: bytes) -> list[Row]:
+    """Returns the batch that follows `key`, which need not exist. b"" precedes all keys."""
+    has_rows = cursor.set_range(key) and (cursor.key() != key or cursor.next())
+    return take_batch(iter(cursor)) if has_rows else []
