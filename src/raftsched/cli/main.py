@@ -128,6 +128,8 @@ main.add_section(
     ["access.auth_commands:auth"],
     ["node.repair_command:repair"],
     ["node.shrink_command:shrink"],
+    ["node.erase_command:erase"],
+    ["node.salvage_command:salvage"],
     ["cluster.backup_commands:restore"],
 )
 

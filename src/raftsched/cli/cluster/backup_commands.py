@@ -65,7 +65,8 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     whether the backup is complete.
 
     With --without-quorum, the most up-to-date running node makes the backup. Changes committed just before the majority
-    was lost may be missing. A node that has lost its own data, or knows that it was removed, refuses.
+    was lost may be missing. A node that has lost its own data, or knows that it was removed, refuses. If no node
+    can run, use `raftsched salvage FILE --data DIRECTORY`.
 
     \b
     Examples:
@@ -73,19 +74,12 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
       raftsched cluster backup --without-quorum /backups/last.backup
       raftsched cluster backup - | gzip > raftsched.backup.gz
     """
-    try:
-        is_piped = _is_pipe(file)
-        if not is_piped and file.exists():
-            raise click.UsageError(f"{file} exists already")
-        if not file.parent.is_dir():
-            raise click.UsageError(f"there is no directory {file.parent} to write {file.name} to")
-    except OSError as error:
-        raise click.UsageError(f"{file}: {error.strerror}") from error
+    is_piped = check_target(file)
     with connection.client() as client:
         try:
             addresses = [_most_up_to_date(connection, client)] if without_quorum else _backup_order(connection, client)
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
-            with progress(connection, "a node copies its data") as show:
+            with progress(connection, "a node reads its data") as show:
                 write = _to_pipe if is_piped else _to_file
                 source = _Source(request, connection.credentials(), show)
                 address, header = write(source, addresses, file)
@@ -101,9 +95,50 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):
         print_response(
             connection,
-            {"file": str(file), "from": address, **_document(header, source.contents)},
-            lambda: _print(header, source.contents, [("file", file), ("from", f"node {header.node}, {address}")]),
+            {"file": str(file), "from": address, **backup_document(header, source.contents)},
+            lambda: print_backup(header, source.contents, [("file", file), ("from", f"node {header.node}, {address}")]),
         )
+
+
+def check_target(file: Path) -> bool:
+    """Raises UsageError unless a backup may be written to `file`. Returns whether that is a pipe."""
+    try:
+        is_piped = _is_pipe(file)
+        if not is_piped and file.exists():
+            raise click.UsageError(f"{file} exists already")
+        if not file.parent.is_dir():
+            raise click.UsageError(f"there is no directory {file.parent} to write {file.name} to")
+    except OSError as error:
+        raise click.UsageError(f"{file}: {error.strerror}") from error
+    return is_piped
+
+
+def write_backup(file: Path, pieces: Iterable[bytes]) -> None:
+    """Writes a backup to a pipe, or to a file that appears only once it is complete. Raises OSError."""
+    if _is_pipe(file):
+        with _opened_pipe(file, "wb") as pipe:
+            pipe.writelines(pieces)
+        return
+    with _temporary_file(file) as partial:
+        _write_synced(partial, pieces)
+        _publish(partial, file)
+
+
+def _write_synced(file: Path, pieces: Iterable[bytes]) -> None:
+    with file.open("wb") as opened:
+        opened.writelines(pieces)
+        opened.flush()
+        os.fsync(opened.fileno())
+
+
+def _publish(partial: Path, file: Path) -> BackupHeader:
+    """Verifies the backup in `partial`, and renames it to `file`."""
+    header = read_backup(partial)
+    if file.exists():
+        raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
+    partial.rename(file)
+    sync_directory(file.absolute().parent)
+    return header
 
 
 @dataclass
@@ -134,21 +169,14 @@ def _to_file(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
     """Writes the backup of the first node that can make one to `file`. Returns that node's address and the header."""
 
     def ask(address: str) -> str:
-        with source.pieces(address) as pieces, partial.open("wb") as opened:
-            opened.writelines(pieces)
-            opened.flush()
-            os.fsync(opened.fileno())
+        with source.pieces(address) as pieces:
+            _write_synced(partial, pieces)
         return address
 
     with _temporary_file(file) as partial:
         address = first_response(addresses, ask)
         source.show("checking the backup")
-        header = read_backup(partial)
-        if file.exists():
-            raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
-        partial.rename(file)
-    sync_directory(file.absolute().parent)
-    return address, header
+        return address, _publish(partial, file)
 
 
 def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str, BackupHeader]:
@@ -291,10 +319,10 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
             raise Failure(str(error)) from error
     if as_json:
         new = {"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id}
-        print_json(new | _document(header, contents))
+        print_json(new | backup_document(header, contents))
         return
     meaning = _ENFORCED if contents.access_mode == access_pb2.ACCESS_MODE_ENFORCE else _NOT_ENFORCED
-    _print(header, contents, [("node", f"{node_id} of {cluster_id}, in {data_dir}")], access_note=f": {meaning}")
+    print_backup(header, contents, [("node", f"{node_id} of {cluster_id}, in {data_dir}")], access_note=f": {meaning}")
 
 
 def _refuse_if_used(data_dir: Path) -> None:
@@ -310,7 +338,7 @@ def _refuse_if_used(data_dir: Path) -> None:
             )
 
 
-def _document(header: BackupHeader, contents: cluster_pb2.BackupContents | None) -> dict[str, Any]:
+def backup_document(header: BackupHeader, contents: cluster_pb2.BackupContents | None) -> dict[str, Any]:
     """Describes a backup. The header's `jobs` and `executions` count all that were ever created, even removed ones."""
     document = asdict(header) | {"time": datetime.fromtimestamp(header.now_ms / 1000, UTC)}
     if contents is None:
@@ -319,13 +347,13 @@ def _document(header: BackupHeader, contents: cluster_pb2.BackupContents | None)
     return document | {"stored_jobs": contents.jobs, "stored_executions": contents.executions, "access_mode": mode}
 
 
-def _print(
+def print_backup(
     header: BackupHeader,
     contents: cluster_pb2.BackupContents | None,
     facts: list[tuple[str, object]],
     access_note: str = "",
 ) -> None:
-    known = _document(header, contents)
+    known = backup_document(header, contents)
     print_facts(
         [
             *facts,

@@ -202,22 +202,23 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         except OtherFormat as error:
             raise other_format_failure(error) from error
         except (StoreCorrupt, ImpossibleState) as error:
-            advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
-            advice += "again (docs/operating/corruption.md)"
-            if isinstance(error, ImpossibleState):
-                # If all nodes stop with the same error, the cause is a bug rather than disk corruption. Repairing them
-                # all would leave no node with the data to rebuild the others.
-                advice += (
-                    ". If the other nodes stop with the same error, the cause is not corruption: leave all directories "
-                    "unchanged"
-                )
-            raise Failure(error.message, reason=error.reason, advice=advice) from error
+            raise Failure(error.message, reason=error.reason, advice=_recovery_advice(config.data_dir)) from error
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason, field=error.field) from error
         except OSError as error:
             from raftsched.node import disk_relief
 
             raise Failure(str(error), advice=disk_relief.advice(config.data_dir)) from error
+
+
+def _recovery_advice(data_dir: Path) -> str:
+    # If all nodes stop with the same error, the cause is a bug rather than disk corruption. Repairing them all would
+    # leave no node with the data to rebuild the others.
+    return (
+        f"if the other nodes serve, have them rebuild this one: raftsched repair --data {data_dir}, then start it "
+        "again (docs/operating/corruption.md). If others stop with the same error, or this is the only node, do not "
+        f"repair: run raftsched salvage FILE --data {data_dir}, and restore that backup (docs/operating/salvage.md)"
+    )
 
 
 def _run(config: NodeConfig) -> None:

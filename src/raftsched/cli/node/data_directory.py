@@ -40,7 +40,7 @@ def claimed(directory: Path, node_id: int, cluster_id: str) -> Iterator[None]:
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
-    """Locks an existing directory without checking its identity, for `repair`, `shrink` and `restore`.
+    """Locks an existing directory without checking its identity, for the commands that work on a stopped node.
 
     Raises Failure if the directory is in use.
     """

@@ -8,6 +8,7 @@ import os
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from raftsched.store.id_ranges import ranges_in
 
@@ -20,11 +21,11 @@ _PAGE_BYTES = struct.Struct("=40xI")
 _TABLE = struct.Struct("=6xH32xQ")
 # A page header: the page's number, its kind, and the end of the list of row offsets that follows.
 _PAGE = struct.Struct("=Q2xHH2x")
-BRANCH, _LEAF = 1, 2
+BRANCH, LEAF = 1, 2
 # A row header: the value's size and flags (in a branch page: the low and high bits of a page number), and the key's
 # size.
 _ROW = struct.Struct("=IHH")
-_VALUE_ON_OWN_PAGES = 1
+VALUE_ON_OWN_PAGES = 1
 _NUMBER = struct.Struct("=Q")
 # Linux cuts advice off at the disk's readahead window, which by default has this size.
 ADVICE_BYTES = 128 << 10
@@ -41,6 +42,18 @@ class Root:
     main_table: bytes
     last_page: int
     commit: int
+
+
+class RowLayout(NamedTuple):
+    """A row's key with its offset in the file, and the page that the row refers to: a child, a large value, or 0.
+
+    For a large value, `value_end` is the offset of its end.
+    """
+
+    key: bytes
+    key_at: int
+    page: int
+    value_end: int
 
 
 class Pages:
@@ -62,6 +75,26 @@ class Pages:
     def find(self, table: bytes, key: bytes) -> bytes:
         """Returns the value of a key in a small table. `table` is the table's record."""
         return dict(self._rows(*_TABLE.unpack(table)))[key]
+
+    def tables(self, root: Root) -> list[bytes]:
+        """Returns the records of the named tables."""
+        return [record for _, record in self._rows(*_TABLE.unpack(root.main_table))]
+
+    def layout(self, number: int, kind: int) -> tuple[range, list[RowLayout]]:
+        """Returns the file offsets of the unused middle of a branch or leaf page, and its rows in ascending order."""
+        page, offsets = self.tree_page(number, kind)
+        start, rows = number * self.page_bytes, []
+        for offset in offsets:
+            size, flags, key_bytes = _ROW.unpack_from(page, offset)
+            key_at = offset + _ROW.size
+            target = value_end = 0
+            if kind == BRANCH:
+                target = flags << 32 | size
+            elif flags & VALUE_ON_OWN_PAGES:
+                (target,) = _NUMBER.unpack_from(page, key_at + key_bytes)
+                value_end = target * self.page_bytes + _PAGE.size + size
+            rows.append(RowLayout(page[key_at : key_at + key_bytes], start + key_at, target, value_end))
+        return range(start + _PAGE.size + offsets.nbytes, start + min(offsets)), rows
 
     def free_pages(self, root: Root) -> Iterator[tuple[int, Sequence[int]]]:
         """Yields each transaction id, newest first, with the pages that it freed, in descending order."""
@@ -107,7 +140,7 @@ class Pages:
         """Yields the keys and values of the subtree at page `number`, in descending order."""
         if depth == 0:
             return
-        kind = _LEAF if depth == 1 else BRANCH
+        kind = LEAF if depth == 1 else BRANCH
         page, offsets = self.tree_page(number, kind)
         for offset in reversed(offsets):
             size, flags, key_bytes = _ROW.unpack_from(page, offset)
@@ -115,7 +148,7 @@ class Pages:
             key = page[offset + _ROW.size : value_at]
             if kind == BRANCH:
                 yield from self._rows(depth - 1, flags << 32 | size)
-            elif flags & _VALUE_ON_OWN_PAGES:
+            elif flags & VALUE_ON_OWN_PAGES:
                 yield key, self._read(_NUMBER.unpack_from(page, value_at)[0] * self.page_bytes + _PAGE.size, size)
             else:
                 yield key, page[value_at : value_at + size]
