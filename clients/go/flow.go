@@ -40,6 +40,9 @@ type flow struct {
 	mu       sync.Mutex
 	journal  journal
 	failures runFailures
+	latest   latestFailures
+	// hasCallSnoozed means that a step or a spawn has returned a snooze.
+	hasCallSnoozed bool
 	// used holds the spawns and steps that are in progress or have succeeded.
 	used map[callID]bool
 	// repeats counts the waits that have had an outcome, and the steps whose errors are in the journal. As in used,
@@ -71,13 +74,15 @@ type call struct {
 	// number is flow.begun just after the call's start. overlaps means that a step or spawn was in progress then.
 	number   uint32
 	overlaps bool
+	// nested means that a step's function or a spawn's sequence has made the call, on its own goroutine.
+	nested bool
 }
 
 func (e *Execution) ensureFlow() *flow {
 	if e.flow.Load() == nil {
 		f := &flow{
 			e: e, patches: map[string]bool{}, used: map[callID]bool{}, repeats: map[callID]uint32{},
-			active: map[pb.JournalEntryType]int{},
+			active: map[pb.JournalEntryType]int{}, latest: latestFailures{},
 		}
 		f.stepEnded.L = &f.mu
 		e.flow.CompareAndSwap(nil, f)
@@ -197,6 +202,9 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	}
 	err = body(c)
 	succeeded = err == nil
+	if err != nil && e.isSnooze(err) {
+		f.locked(func() { f.hasCallSnoozed = true })
+	}
 	return err
 }
 
@@ -220,11 +228,15 @@ func (f *flow) begin(id callID) (*call, error) {
 		f.begun++
 	}
 	id.repeat = f.repeats[id]
-	c := &call{f, id, f.journal.reach(id), f.begun, f.active[stepEntry]+f.active[spawnEntry] > 0}
+	overlaps := f.hasStepOrSpawn()
+	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload)}
 	f.active[id.entryType]++
 	f.failures.calls++
 	return c, nil
 }
+
+// hasStepOrSpawn reports whether one is in progress. The caller holds the lock.
+func (f *flow) hasStepOrSpawn() bool { return f.active[stepEntry]+f.active[spawnEntry] > 0 }
 
 // isConcurrent reports whether another step or spawn has overlapped with this one so far, in any run.
 func (c *call) isConcurrent() bool {
@@ -234,15 +246,21 @@ func (c *call) isConcurrent() bool {
 }
 
 func (f *flow) compareSend(id callID) error {
-	return f.compare(func() *mismatch { return f.journal.checkSend(id) })
+	return f.compare(func(since time.Time) *mismatch {
+		if left := f.journal.checkSend(id); left != nil || !f.e.strict {
+			return left
+		}
+		return f.journal.checkPatches(id, since)
+	})
 }
 
-// compare applies J7 to the result of a check, which it calls under the lock.
-func (f *flow) compare(check func() *mismatch) error {
+// compare applies J7 to the result of a check, which it calls under the lock. A patch after since is recent.
+func (f *flow) compare(check func(since time.Time) *mismatch) error {
+	since := time.Now().Add(-rolloutTime)
 	var left *mismatch
 	f.locked(func() {
 		if !f.hasLeft {
-			left = check()
+			left = check(since)
 			f.hasLeft = left != nil && !f.e.strict
 		}
 	})
@@ -254,7 +272,7 @@ func (f *flow) compare(check func() *mismatch) error {
 	switch {
 	case !f.e.strict:
 		return f.warn(err.Error())
-	case time.Since(left.patchedAt) < rolloutTime:
+	case left.patchedAt.After(since):
 		return f.end(snooze(err, rolloutSnooze))
 	}
 	return f.end(Permanent(err))
@@ -302,17 +320,18 @@ func (e *Execution) Patched(ctx context.Context, name string) (applies bool, err
 	f.patching.Lock()
 	defer f.patching.Unlock()
 	applies, decided := f.patches[name]
+	concurrent := false
 	if !decided {
 		f.locked(func() {
-			applies = f.journal.reach(id) != nil
-			decided = applies || !f.journal.isAtEnd()
+			applies, concurrent = f.journal.reach(id) != nil, f.hasStepOrSpawn()
+			decided = applies || f.journal.hasEntriesAhead(concurrent)
 		})
 	}
 	if !decided {
 		if err := f.compareSend(id); err != nil {
 			return false, err
 		}
-		response, err := f.amend(ctx, &pb.AmendJournalRequest{Patch: name})
+		response, err := f.amend(ctx, &pb.AmendJournalRequest{Patch: name, Concurrent: concurrent})
 		if err != nil {
 			return false, err
 		}
@@ -340,16 +359,18 @@ func (f *flow) conclude(err error) error {
 	var endsEarly bool
 	f.locked(func() { failures, endsEarly = f.failures, f.endsEarly })
 	if err != nil {
+		var reopenedSteps []string
 		for _, request := range failures.unhandled(err, f.e.strict) {
+			reopenedSteps = append(reopenedSteps, request.UnhandledSteps...)
 			if _, unsent := f.amend(context.WithoutCancel(f.e.ctx), request); unsent != nil {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
 			}
 		}
-		return err
+		return cmp.Or(f.checkSnooze(err, reopenedSteps), err)
 	}
 	if !endsEarly {
 		if err = f.read(); err == nil {
-			err = f.compare(f.journal.checkReturn)
+			err = f.compare(func(time.Time) *mismatch { return f.journal.checkReturn() })
 		}
 	}
 	if ignored := failures.ignored(); err == nil && len(ignored) > 0 {
@@ -357,6 +378,36 @@ func (f *flow) conclude(err error) error {
 			"or wait with AllowFailures", ignored[0]))
 	}
 	return err
+}
+
+// checkSnooze applies J11 to the handler's error. It returns nil if that error stands.
+func (f *flow) checkSnooze(err error, reopenedSteps []string) error {
+	var failed string
+	f.locked(func() {
+		if !f.hasCallSnoozed {
+			failed = f.latest.final(f.failures.calls, reopenedSteps)
+		}
+	})
+	if failed == "" || !f.e.hasJournal || !f.e.isSnooze(err) || f.e.isDraining() {
+		return nil
+	}
+	text := fmt.Sprintf("the handler may snooze forever, because it has gone past the failure of %s, which every later "+
+		"run gets again; repeat that call in a loop with a wait, or snooze inside a step", failed)
+	if f.e.strict {
+		return f.end(Permanent(errors.New(text)))
+	}
+	return f.warn(text)
+}
+
+func (e *Execution) isSnooze(err error) bool { return failureOf(err, e.client.config.tokens).Snooze }
+
+func (e *Execution) isDraining() bool {
+	select {
+	case <-e.draining:
+		return true
+	default:
+		return false
+	}
 }
 
 func checkEntryName(name string) error {

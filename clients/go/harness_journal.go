@@ -32,7 +32,7 @@ func (j *harnessJournal) entry(id callID) *pb.JournalEntry {
 
 func (j *harnessJournal) step(name string, call *pb.StepCall) *pb.JournalEntry {
 	entry := j.entry(callID{entryType: stepEntry, name: name, repeat: call.Repeat})
-	entry.Concurrent, entry.Error = call.Concurrent, call.Error
+	entry.Concurrent, entry.Nested, entry.Error = call.Concurrent, call.Nested, call.Error
 	return entry
 }
 
@@ -70,7 +70,8 @@ func (j *harnessJournal) amend(request *pb.AmendJournalRequest) *pb.AmendJournal
 		}
 	}
 	if request.Patch != "" {
-		j.entry(callID{entryType: patchEntry, name: request.Patch}).Outcome = entryDone
+		patch := j.entry(callID{entryType: patchEntry, name: request.Patch})
+		patch.Outcome, patch.Concurrent = entryDone, request.Concurrent
 	}
 	return &pb.AmendJournalResponse{Patched: request.Patch != ""}
 }

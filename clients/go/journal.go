@@ -73,7 +73,12 @@ func isSettled(entry *pb.JournalEntry) bool {
 	return entry.GetOutcome() == entryDone || entry.GetOutcome() == entryResultLost || entry.GetHandled()
 }
 
-// journal compares one run with the entries of the earlier runs, by the rules J6 and J8 of docs/journal-protocol.md.
+// mayBeSkipped reports whether a call may have come from inside another, which later runs answer from the journal.
+func mayBeSkipped(entry *pb.JournalEntry) bool {
+	return entry.Nested || entry.Type == patchEntry && entry.Concurrent
+}
+
+// journal compares one run with the entries of the earlier runs, by the rules J6 to J8 of docs/journal-protocol.md.
 // It has no I/O, clock or lock. A call that follows the journal takes amortized constant time.
 type journal struct {
 	// entries and positions never change: they lack what this run adds.
@@ -83,6 +88,8 @@ type journal struct {
 	// All required entries before the position checked are reached. No entry from the position beyond on is reached.
 	checked, beyond int
 	hasAdded        bool
+	// knowsPatches means that checkPatches has found nothing, so it never will.
+	knowsPatches bool
 }
 
 // A mismatch says how a run has left its journal.
@@ -117,8 +124,32 @@ func (j *journal) confirm(id callID) {
 	}
 }
 
-// isAtEnd reports whether the journal has no entries beyond the last one reached.
-func (j *journal) isAtEnd() bool { return j.beyond == len(j.entries) }
+// hasEntriesAhead reports whether an earlier run got further than this one. A step in progress may reach any entry.
+func (j *journal) hasEntriesAhead(concurrent bool) bool {
+	return slices.ContainsFunc(j.entries[j.beyond:], func(entry *pb.JournalEntry) bool {
+		return concurrent || !mayBeSkipped(entry)
+	})
+}
+
+// checkPatches refuses a new call after an unreached patch from after the given time, unless the run has shown that it
+// takes the patch's branch anyway.
+func (j *journal) checkPatches(id callID, since time.Time) *mismatch {
+	if _, found := j.positions[id]; found || j.knowsPatches {
+		return nil
+	}
+	hasCalls, hasMissed := false, false
+	for position, entry := range slices.Backward(j.entries) {
+		switch missed := !j.reached[position]; {
+		case mayBeSkipped(entry):
+		case entry.Type != patchEntry:
+			hasCalls, hasMissed = true, hasMissed || missed
+		case missed && entry.StartTime.AsTime().After(since) && (hasMissed || !hasCalls):
+			return j.mismatch("has come to "+id.String(), position, position+1)
+		}
+	}
+	j.knowsPatches = true
+	return nil
+}
 
 // checkSend returns nil if the run may send this call to the cluster.
 func (j *journal) checkSend(id callID) *mismatch {
@@ -134,7 +165,7 @@ func (j *journal) checkSend(id callID) *mismatch {
 
 // checkReturn returns nil if the handler may return now.
 func (j *journal) checkReturn() *mismatch {
-	missed := j.firstMissed()
+	missed := min(j.firstMissed(), j.firstMissedEffect())
 	if missed == len(j.entries) && !j.hasAdded {
 		missed = j.missedEnd()
 	}
@@ -150,6 +181,16 @@ func (j *journal) firstMissed() int {
 		j.checked++
 	}
 	return j.checked
+}
+
+// firstMissedEffect is like firstMissed, for the calls that have succeeded. These include concurrent ones.
+func (j *journal) firstMissedEffect() int {
+	for position, entry := range j.entries {
+		if entry.Type != patchEntry && entry.Outcome == entryDone && !entry.Nested && !j.reached[position] {
+			return position
+		}
+	}
+	return len(j.entries)
 }
 
 func (j *journal) isRequired(position int) bool {

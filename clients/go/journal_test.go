@@ -10,10 +10,11 @@ import (
 )
 
 // entriesOf reads words such as "a~?". The letter is the name: w is a wait, p a patch, and any other a step. The
-// suffix ? means pending, ! a handled failure, and ~ concurrent.
+// suffix ? means pending, ! a handled failure, ~ concurrent, and ^ nested.
 func entriesOf(words string) (entries []*pb.JournalEntry) {
 	for word := range strings.FieldsSeq(words) {
 		entry := &pb.JournalEntry{Type: stepEntry, Name: word[:1], Outcome: entryDone, Concurrent: strings.Contains(word, "~")}
+		entry.Nested = strings.Contains(word, "^")
 		switch entry.Name {
 		case "w":
 			entry.Type, entry.Signals = waitEntry, []string{"w"}
@@ -54,14 +55,15 @@ func TestARunIsComparedWithItsJournal(t *testing.T) {
 		{"a patch at the end", "a p", "a", ""},
 		{"only a patch", "p", "", ""},
 		{"concurrent steps in another order", "a~ b~?", "c b a", ""},
-		{"steps inside a remembered step", "a~ b~ p c~", "a", ""},
+		{"steps inside a remembered step", "a~ b~^ p~ c~^", "a", ""},
 		{"a renamed step", "a", "b", `it has come to the step "b" without reaching entry 0, the step "a"`},
 		{"a skipped failure", "a! b?", "b", `it has come to the step "b" without reaching entry 0, the step "a"`},
 		{"a step before a wait", "w?", "a w", `it has come to the step "a" without reaching entry 0, the wait for a signal of ["w"]`},
 		{"no call", "a b", "", `it has returned without reaching entry 0, the step "a"`},
 		{"a gap", "a b c", "a c", `it has returned without reaching entry 1, the step "b"`},
 		{"a return before an unsettled step", "a~ b? p", "a", `it has returned without reaching entry 1, the step "b"`},
-		{"a return before concurrent steps", "a b~ c~", "a", `it has returned without reaching entry 2, the step "c"`},
+		{"a return before concurrent steps", "a b~ c~", "a", `it has returned without reaching entry 1, the step "b"`},
+		{"a return before unsettled concurrent steps", "a b~? c~?", "a", `it has returned without reaching entry 2, the step "c"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			j, text := newJournal(entriesOf(c.journal)), ""
@@ -86,6 +88,6 @@ func TestARunIsAtTheEndAfterTheLastEntryOrANewOne(t *testing.T) {
 	for calls, want := range map[string]bool{"": false, "a": false, "a b": true, "a c": true} {
 		j := newJournal(entriesOf("a b?"))
 		follow(&j, calls)
-		equal(t, j.isAtEnd(), want)
+		equal(t, !j.hasEntriesAhead(false), want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime"
+	"slices"
 
 	pb "raftsched/raftschedv1"
 )
@@ -34,6 +35,7 @@ func RunStep[T any](ctx context.Context, e *Execution, name string, work func() 
 		if err != nil {
 			return err
 		}
+		c.locked(func() { delete(c.latest, subjectOf(c.id)) })
 		// A lost result is null, which decode would give to a string as text.
 		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
 			return nil
@@ -83,7 +85,7 @@ func (c *call) step(ctx context.Context, work func() (any, error)) ([]byte, erro
 	if err != nil {
 		return nil, c.fail(err, false)
 	}
-	stored, err := encodeResult(value)
+	stored, err := encodeResult(value, maxSmallResultBytes)
 	if err != nil {
 		record := recordError(err, false, e.client.config.tokens)
 		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
@@ -122,7 +124,7 @@ func (c *call) perform(work func() (any, error)) (any, error) {
 // fail records a step's error, and returns the error for the handler.
 func (c *call) fail(err error, panicked bool) error {
 	e, tokens := c.e, c.e.client.config.tokens
-	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || failureOf(err, tokens).Snooze {
+	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) {
 		return err
 	}
 	record := recordError(err, panicked, tokens)
@@ -141,7 +143,9 @@ func (c *call) noteStepError(err error) {
 	outcome := callOutcome{step: c.id.name, err: err, concurrent: c.isConcurrent(), remembered: isSettled(c.entry)}
 	c.locked(func() {
 		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
-		c.failures.add(outcome)
+		if added := c.failures.add(outcome); !c.nested {
+			c.latest[subjectOf(c.id)] = added
+		}
 	})
 }
 
@@ -169,6 +173,7 @@ func (c *call) stepCall(failure *pb.StepError, resultLost bool) *pb.StepCall {
 	}
 	return &pb.StepCall{
 		ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent(), Error: failure, ResultLost: resultLost,
+		Nested: c.nested,
 	}
 }
 
@@ -183,13 +188,10 @@ func (f *flow) admitStep() (release func(), err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	beforeDrain := 0
-	select {
-	case <-f.e.draining:
-		if f.workingBeforeDrain == 0 && !isInsideStep() {
-			f.handOver()
-		}
-	default:
+	if !f.e.isDraining() {
 		beforeDrain = 1
+	} else if f.workingBeforeDrain == 0 && !isInside((*call).perform) {
+		f.handOver()
 	}
 	if f.ended != nil {
 		return nil, f.ended
@@ -213,13 +215,17 @@ func (f *flow) handOver() {
 	f.ended = cmp.Or(f.ended, errReleased)
 }
 
-// isInsideStep reports whether a step's function is on this goroutine's stack.
-func isInsideStep() bool {
-	perform := runtime.FuncForPC(reflect.ValueOf((*call).perform).Pointer()).Name()
+// isInside reports whether one of these functions is on this goroutine's stack.
+func isInside(functions ...any) bool {
+	var names []string
+	for _, function := range functions {
+		names = append(names, runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name())
+	}
 	callers := make([]uintptr, 1024)
 	for frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)]); ; {
-		if frame, more := frames.Next(); frame.Function == perform || !more {
-			return frame.Function == perform
+		frame, more := frames.Next()
+		if found := slices.Contains(names, frame.Function); found || !more {
+			return found
 		}
 	}
 }

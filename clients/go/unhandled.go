@@ -33,15 +33,16 @@ type callOutcome struct {
 	step  string
 	spawn uint32
 	err   error
-	// remembered means that a step's error has come from the journal.
+	// remembered means that the error has come from the journal.
 	concurrent, remembered bool
 	// calls is runFailures.calls at the time of the outcome.
 	calls int
 }
 
-func (r *runFailures) add(outcome callOutcome) {
+func (r *runFailures) add(outcome callOutcome) callOutcome {
 	outcome.calls = r.calls
 	r.outcomes = append(r.outcomes, outcome)
+	return outcome
 }
 
 func (r *runFailures) notice(spawns ...uint32) { r.noticed = append(r.noticed, spawns...) }
@@ -108,6 +109,27 @@ func (r *runFailures) findSources(err error, sources map[int]bool) {
 	for _, inner := range wrappedBy(err) {
 		r.findSources(inner, sources)
 	}
+}
+
+// latestFailures has the steps and waits whose latest calls have failed or timed out, by subjectOf.
+type latestFailures map[string]callOutcome
+
+// subjectOf describes a call in the same words as its repeats. Any wait for children repeats the earlier ones.
+func subjectOf(id callID) string {
+	if id.name == "" {
+		return "the wait for children"
+	}
+	return callID{entryType: id.entryType, name: id.name}.String()
+}
+
+// final describes a call that will fail again in every later run, or returns "".
+func (l latestFailures) final(calls int, reopenedSteps []string) string {
+	for _, subject := range slices.Sorted(maps.Keys(l)) {
+		if one := l[subject]; (one.remembered || one.calls < calls) && !slices.Contains(reopenedSteps, one.step) {
+			return subject
+		}
+	}
+	return ""
 }
 
 // isSameError is ==, except that it does not panic for errors such as slices.

@@ -94,10 +94,11 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 		}
 		f.locked(func() {
 			f.repeats[id]++
+			delete(f.latest, subjectOf(id))
 			f.failures.lastWait, f.failures.lastFailed = f.failures.calls, entry.FailedSpawns
 			if entry.Outcome == entryTimedOut {
 				err = waitTimeout(signals)
-				f.failures.add(callOutcome{err: err})
+				f.latest[subjectOf(id)] = f.failures.add(callOutcome{err: err, remembered: entry.Handled})
 			} else if entry.Children.GetUnfinished() == 0 {
 				f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
 			}

@@ -4,12 +4,12 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from urllib.request import urlopen
 
 import pytest
 
-from raftsched.client import Client, Execution
+from raftsched.client import Client, Execution, JobFailed
 from tests.cluster.harness import Cluster
 from tests.conformance.flows.batches import each_batch, run_on_node
 from tests.conformance.flows.directed import Flow, World
@@ -52,6 +52,21 @@ def calls_so_far(cluster: Cluster) -> Counter[str]:
 async def warning_of(flow: Flow) -> str:
     await flow.notes()
     return (await flow.execution()).journal.warning
+
+
+def together(*names: str) -> Action:
+    return block("parallel", *map(step, names))
+
+
+def held(*questions: str) -> dict[str, list[asyncio.Future[str]]]:
+    return {question: [asyncio.Future()] for question in questions}
+
+
+async def answer_together(flow: Flow, **answers: str) -> None:
+    """Answers `held` questions once all have been asked, so that their steps are concurrent."""
+    await eventually(lambda: set(answers) <= set(flow.asked), "the concurrent steps", every_s=0.02)
+    for question, answer in answers.items():
+        flow.open[question].set_result(answer)
 
 
 @rule("J1", "J3", "J5", "J8", "J9", "J10")
@@ -193,7 +208,7 @@ async def test_changed_code_fails_or_warns_unless_it_is_patched(world: World, in
         await eventually(lambda: len(flow.asked) == 2, "both steps")
         answer.set_result("")
         await flow.wake("go", [GO])
-        assert await flow.notes() == ["go"], "concurrent steps are not required"
+        assert (await flow.dead_letter()).error_class == "raftsched.JournalMismatch"
 
         async def has_snoozed() -> bool:
             return "run" in flow.asked and (await flow.execution()).state == "SNOOZED"
@@ -260,3 +275,94 @@ async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: Worl
         await eventually(has_failed, "the error is recorded")
         success.set_result("a")
         assert (await flow.notes(), flow.asked[2:]) == (["oops", "a", "b"], ["b", "oops"])
+
+
+@rule("J11")
+async def test_a_snooze_after_a_final_failure_is_refused(world: World, interpreter: list[str]) -> None:
+    async def objection(handler: str, script: list[Action]) -> str:
+        flow = await world.start(handler, *script, card=["declined"], poll=["snooze"])
+        with suppress(JobFailed):
+            return "warns" if "inside a step" in await warning_of(flow) else ""
+        assert "inside a step" in (await flow.execution()).error
+        return "fails"
+
+    timeout, poll = block("try", wait("paid", ms=1)), ask("poll")
+    async with world.worker(interpreter):
+        for script, *expected in (
+            ([timeout, step("remind"), poll], "fails", "warns"),
+            ([timeout, spawn("remind"), wait(), poll], "fails", "warns"),
+            ([PAY, poll], "fails", ""),
+            ([PAY, wait(), poll], "fails", "warns"),
+            ([PAY, step("poll")], "", ""),
+            ([PAY, step("card"), poll], "", ""),
+            ([timeout, step("remind"), timeout, poll], "", ""),
+            ([block("try", step("card")), poll], "", ""),
+        ):
+            assert await asyncio.gather(objection("strict", script), objection("plain", script)) == expected, script
+
+
+@rule("J11")
+async def test_a_draining_handler_may_snooze_after_a_final_failure(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter) as worker:
+        flow = await world.start("strict", PAY, ask("poll"), card=["declined"], poll=["drain snooze"])
+        await eventually(lambda: "poll" in flow.asked, "the handler")
+        await drain(worker)
+    assert [attempt.outcome for attempt in (await flow.execution()).attempts] == ["SNOOZED"]
+
+
+@rule("J6", "J10")
+async def test_a_flow_never_succeeds_with_a_step_and_its_compensation(world: World, interpreter: list[str]) -> None:
+    trip = block("undo", together("car", "hotel"), otherwise=[together("refund", "mail")])
+    async with world.worker(interpreter):
+        flow = await world.start("strict", trip, step("confirm"), **held("car", "hotel", "refund", "mail"))
+        await answer_together(flow, car="down", hotel="")
+        await answer_together(flow, refund="", mail="")
+        assert (await flow.dead_letter()).error_class == "raftsched.JournalMismatch"
+
+
+@rule("J6")
+async def test_a_flow_never_succeeds_with_both_branches_for_a_late_child(world: World, interpreter: list[str]) -> None:
+    child, use = world.define(GO), block("try", RESULTS, step("use"), any=True, otherwise=[together("a", "b")])
+    script = spawn("", child.name), block("try", wait(ms=1)), use, ask("oops")
+    async with world.worker(interpreter):
+        flow = await world.start("strict", *script, oops=["broken"], **held("a", "b"))
+        await answer_together(flow, a="", b="")
+        await eventually(lambda: child.job_id, "the child")
+        await child.signal("go")
+        await child.notes()
+        await flow.replay()
+        assert (await flow.dead_letter()).error_class == "raftsched.JournalMismatch"
+
+
+@rule("J7")
+@pytest.mark.parametrize("begun", [(), ("common", "new")], ids=["no call", "concurrent steps"])
+async def test_old_code_adds_nothing_after_a_patch(
+    world: World, interpreter: list[str], begun: tuple[str, ...]
+) -> None:
+    async def has_run() -> bool:
+        return (await flow.execution()).state in ("SNOOZED", "SUCCEEDED", "DEAD_LETTER")
+
+    async with world.worker(interpreter):
+        patch = block("patch", together(*begun), ask("oops"), name="change")
+        flow = await world.start("strict", patch, oops=["broken"], **held(*begun))
+        await answer_together(flow, **dict.fromkeys(begun, ""))
+        await flow.dead_letter()
+        flow.script = [together("common", "old")]
+        await flow.replay()
+        await eventually(has_run, "the old code has run")
+        assert ((await flow.execution()).state, "old" in flow.asked) == ("SNOOZED", False)
+
+
+@rule("J6", "J8")
+async def test_a_patch_applies_after_the_nested_calls_that_a_run_skips(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        for inner in (step("inner"), block("patch", name="inner")):
+            flow = await world.start("strict", step("outer") | {"body": [inner]}, ask("oops"), PATCH, oops=["down"])
+            assert await flow.notes() == ["outer", "oops", "new"]
+
+        # A step that runs again does not skip them.
+        flow = await world.start("strict", step("outer") | {"body": [step("old")]}, outer=["broken"])
+        await flow.dead_letter()
+        flow.script = [step("outer") | {"body": [PATCH]}]
+        await flow.replay()
+        assert (await flow.notes(), flow.asked) == (["outer"], ["old", "outer", "outer"])

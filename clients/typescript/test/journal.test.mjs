@@ -24,7 +24,7 @@ const words = (text) => text.match(/\S+/g) ?? [];
 /** A letter is a step, but `w` is a wait and `p` a patch. */
 const callOf = ([name]) => ({ type: { w: Type.WAIT, p: Type.PATCH }[name] ?? Type.STEP, name });
 
-/** After an entry's letter, `?` means unsettled, `!` a handled failure, and `&` concurrent. */
+/** After an entry's letter, `?` means unsettled, `!` a handled failure, `&` concurrent, and `^` nested. */
 function journalOf(entries, reached) {
   const journal = new Journal(
     words(entries).map((word, position) => ({
@@ -33,6 +33,7 @@ function journalOf(entries, reached) {
       outcome: /[?!]/.test(word) ? JournalOutcome.FAILED : JournalOutcome.DONE,
       handled: word.includes("!"),
       concurrent: word.includes("&"),
+      nested: word.includes("^"),
       startTime: timestampFromMs(0),
     })),
   );
@@ -66,8 +67,9 @@ test("a return must come at the end of the journal", () => {
     ["a b?", "a", "b"],
     ["a b? p", "a", "b"],
     ["a b?", "a x"],
-    ["a& b& c&", "a"],
-    ["a b& c&", "a", "c"],
+    ["a& b&^ c&^", "a"],
+    ["a& b& c&", "a", "b"],
+    ["a b&? c&?", "a", "c"],
     ["a& b c&", "a b", "c"],
   ]) {
     assert.equal(journalOf(entries, reached).skippedByReturn()?.name, skipped, `${entries} / ${reached}`);

@@ -126,9 +126,11 @@ class Family:
         run.require_journal("A patch")
         if name in self._patches:
             return self._patches[name]
-        applies = run.journal.find(call) is not None or not run.journal.has_entries_ahead
+        is_concurrent = run.has_operations
+        applies = run.journal.find(call) is not None or not run.journal.has_entries_ahead(is_concurrent=is_concurrent)
         if applies and await run.look_up(calls, call) is None:
-            applies = (await run.ask(calls, child_pb2.AmendJournalRequest(**run.lease, patch=name))).patched
+            request = child_pb2.AmendJournalRequest(**run.lease, patch=name, concurrent=is_concurrent)
+            applies = (await run.ask(calls, request)).patched
             if applies:
                 run.recorded(call)
         return self._patches.setdefault(name, applies)
@@ -150,8 +152,10 @@ class Family:
             counts = entry.children
             if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
                 awaited = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
-                run.failures.add_timeout(error := permanent(WaitTimeout(f"The wait for {awaited} has timed out.")))
+                error = permanent(WaitTimeout(f"The wait for {awaited} has timed out."))
+                run.failures.add_timeout(error, call, is_remembered=entry.handled)
                 raise error
+            run.failures.supersede(call)
             if not signals and not counts.unfinished:
                 self._after_spawn = request.through_spawn
             return entry

@@ -29,6 +29,8 @@ class Flow:
     answers: defaultdict[str, list[Answer]]
     job_id: int = 0
     asked: list[str] = field(default_factory=list)
+    # By question, the latest answer for which it has had to wait.
+    open: dict[str, asyncio.Future[str]] = field(default_factory=dict)
 
     async def notes(self) -> list[str]:
         return json.loads(await self.client.wait_result(self.job_id, DEADLINE_S))
@@ -99,4 +101,7 @@ class World:
             return json.dumps(flow.script)
         flow.asked.append(question.id)
         answer = flow.answers[question.id].pop(0) if flow.answers[question.id] else question.id
-        return answer if isinstance(answer, str) else await answer
+        if isinstance(answer, str):
+            return answer
+        flow.open[question.id] = answer
+        return await answer

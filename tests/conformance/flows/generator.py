@@ -25,6 +25,8 @@ class Place:
     handled_by: "tuple[Flow, int] | None" = None
     # The remaining fields are for a point. An error here would reopen a failure of a handler that is not strict (J10).
     reopens_failure: bool = False
+    # A step or a wait has failed before, so a snooze here may be refused (J11).
+    follows_failure: bool = False
     is_before_wait: bool = False
     # The signal that is sent here, and the one that is sent once the following wait has suspended the flow.
     early_signal: str = ""
@@ -108,6 +110,7 @@ class _Writer:
 
     def _point(self, **fields: object) -> Action:
         name = self._name("point")
+        fields["follows_failure"] = not {"declined", "timeout"}.isdisjoint(self.flow.notes)
         self.flow.places[name] = Place(self._stage, reopens_failure=self._has_recent_failure, **fields)
         return ask(name)
 

@@ -147,7 +147,7 @@ class Trial:
         if self._rng.random() >= (0.2 if place.is_step else 0.04):
             return ""
         # A snooze is not its step's failure, so by J10 it too may reopen those of a handler that is not strict.
-        may_snooze = self._handler == "strict" or not place.is_step
+        may_snooze = self._handler == "strict" if place.is_step else not place.follows_failure
         accident = self._rng.choice(["down"] * 2 + ["snooze"] * may_snooze + ["broken"] * 2 * flow.may_break)
         self.accidents[accident] += 1
         progress.accidents[progress.stage] += 1

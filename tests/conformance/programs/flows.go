@@ -126,7 +126,12 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 	case "ask":
 		return r.note(r.answer(a.ID))
 	case "step":
-		return r.note(raftsched.RunStep(ctx, r.e, a.Name, func() (string, error) { return r.answer(a.ID) }))
+		return r.note(raftsched.RunStep(ctx, r.e, a.Name, func() (string, error) {
+			if err := (&run{e: r.e, flow: r.flow}).run(ctx, a.Body); err != nil {
+				return "", err
+			}
+			return r.answer(a.ID)
+		}))
 	case "spawn":
 		task := raftsched.NewTask[string, []string](r.e.Handler, raftsched.Queue(r.e.Queue), raftsched.Retry(20, time.Second))
 		r.children, err = task.Spawn(ctx, r.e, a.Name, a.Names)
@@ -145,6 +150,10 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 		return r.children.Cancel(ctx)
 	case "try":
 		return r.try(ctx, a)
+	case "undo":
+		if err = r.run(ctx, a.Body); err != nil {
+			return cmp.Or(r.run(ctx, a.Otherwise), err)
+		}
 	case "if":
 		return r.branch(ctx, a, r.notes[len(r.notes)-1] == a.Name)
 	case "patch":

@@ -7,11 +7,12 @@ actions as JSON. It returns the strings that these have noted, without empty one
 | "do" | Behaviour | Notes |
 |---|---|---|
 | ask | asks for its "id" | the answer |
-| step | asks for its "id" in the step "name" | the answer |
+| step | runs "body" and asks for its "id", in the step "name" | the answer |
 | spawn | spawns the flows in "names" under the key "name", with this run's handler | |
 | wait | waits for children, with "fast" and "allow", or for the signals in "names"; "ms" is a timeout | the value |
 | results, cancel | uses the latest spawn | the children's notes |
 | try | runs "body"; after a decline, a timeout, a failed child, or with "any" any error, runs "otherwise" | the error |
+| undo | runs "body"; after any error, runs "otherwise" outside the `except` block, and raises the error | |
 | if, patch | runs "body" if "name" is the last note, or a patch that applies; else "otherwise" | |
 | parallel | runs the actions of "body" at once, and after all have ended, raises the first one's error | theirs |
 
@@ -103,7 +104,7 @@ class Run:
             case "ask":
                 self._note(await self.answer(action["id"]))
             case "step":
-                self._note(await context.step_async(name, self.answer, action["id"]))
+                self._note(await context.step_async(name, self._work, body, action["id"]))
             case "spawn":
                 settings = {"queue": context.queue, "retry": RetryPolicy(max_attempts=MAX_ATTEMPTS)}
                 jobs = [JobSpec(context.handler, payload=flow, **settings) for flow in action["names"]]
@@ -116,11 +117,23 @@ class Run:
                 await self._children.cancel_async()
             case "try":
                 await self._try(body, otherwise, (Exception,) if action.get("any") else (*_CAUGHT,))
+            case "undo":
+                await self._undo(body, otherwise)
             case "if" | "patch" as verb:
                 holds = self._notes[-1] == name if verb == "if" else await context.patched_async(name)
                 await self.run(body if holds else otherwise)
             case "parallel":
                 await self._in_parallel(body)
+
+    async def _work(self, body: list[dict], question: str) -> str | None:
+        await Run(self._context, self._ask).run(body)
+        return await self.answer(question)
+
+    async def _undo(self, body: list[dict], otherwise: list[dict]) -> None:
+        (outcome,) = await asyncio.gather(self.run(body), return_exceptions=True)
+        if isinstance(outcome, BaseException):
+            await self.run(otherwise)
+            raise outcome
 
     async def _wait(self, action: dict) -> str | None:
         names, options = action.get("names", [None]), {"timeout": action["ms"] / 1000 if "ms" in action else None}

@@ -74,8 +74,10 @@ class Run {
     switch (action.do) {
       case "ask":
         return this.#note(await this.answer(id));
-      case "step":
-        return this.#note(await execution.step(name, () => this.answer(id), { errors: [Declined] }));
+      case "step": {
+        const work = () => new Run(this.flow, execution).run(body).then(() => this.answer(id));
+        return this.#note(await execution.step(name, work, { errors: [Declined] }));
+      }
       case "spawn": {
         const { handler, queue } = execution.job;
         const jobs = names.map((payload) => ({ handler, queue, payload, maxAttempts: 20 }));
@@ -98,6 +100,8 @@ class Run {
           this.#note(caught?.[0] ?? "caught");
           return this.run(otherwise);
         });
+      case "undo":
+        return this.run(body).catch((error) => this.run(otherwise).then(() => Promise.reject(error)));
       case "if":
         return this.run(this.#notes.at(-1) === name ? body : otherwise);
       case "patch":

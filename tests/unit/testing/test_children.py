@@ -275,7 +275,7 @@ MISTAKES: dict[str, Callable[[Context], Any]] = {
     "give each its own name": lambda ctx: [ctx.step("a", int) for _ in range(2)],
     "a step cannot spawn": lambda ctx: ctx.step("a", lambda: ctx.spawn([])),
     "a step cannot wait": lambda ctx: ctx.step("a", lambda: ctx.wait(signal="a")),
-    "does not fit its annotation": lambda ctx: ctx.step("a", object),
+    "type object that cannot be stored as JSON": lambda ctx: ctx.step("a", object),
     "name: must be a string": lambda ctx: ctx.step("", int),
     "put a single call in a list": lambda ctx: ctx.spawn(ENDLESS),
     "give task.prepare": lambda ctx: ctx.spawn([1]),

@@ -112,6 +112,14 @@ def test_an_inner_step_fails_only_for_this_run(flow: Flow) -> None:
     assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["b", "a"])
 
 
+def test_later_runs_may_skip_the_steps_in_the_list_of_a_spawn(flow: Flow) -> None:
+    async def parent(ctx: Context) -> None:
+        await ctx.spawn_async(flow.task.prepare(await ctx.step_async(name, str, name)) for name in "a")
+        await ctx.wait_async()
+
+    assert (flow.start(parent).state, flow.effects) == ("SUCCEEDED", ["a"])
+
+
 def test_a_mismatch_cannot_be_caught_and_reaches_the_test(flow: Flow) -> None:
     def parent(ctx: Context) -> None:
         with contextlib.suppress(JournalMismatch):

@@ -18,6 +18,7 @@ import { checkOptions, checkType } from "../options.js";
 import { type Decoder, decodeStored } from "../values.js";
 import { Children, failureOfWait, type Items, pagesOf } from "./children.js";
 import { identityOf } from "./journal.js";
+import { within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
 import { checkName, lateCall, permanentIf, Run, type RunSettings } from "./run.js";
 import { Steps } from "./steps.js";
@@ -58,7 +59,7 @@ export class Flow {
       const { settled } = await this.#run.reach({ type: Type.SPAWN, name: key });
       const { spawn, count } = settled
         ? { spawn: settled.spawn, count: settled.children?.total ?? 0 }
-        : await this.#upload(key, pagesOf(items, describe), overlap);
+        : await within(this.#run, () => this.#upload(key, pagesOf(items, describe), overlap));
       this.#spawns.throughSpawn = Math.max(this.#spawns.throughSpawn, spawn);
       this.#spawnKeys.set(spawn, key);
       return new Children(this.#run, { spawn, name: key, results: settled?.results ?? [] }, count, decode);
@@ -121,9 +122,10 @@ export class Flow {
     run.end(lateCall());
     try {
       const { steps: unhandledSteps, spawns: unhandledSpawns, unrecognized } = run.unhandled.behind(thrown);
-      if (!unhandledSteps.length && !unhandledSpawns.length) return thrown;
-      await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
-      if (!unrecognized) return thrown;
+      if (unhandledSteps.length || unhandledSpawns.length) {
+        await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
+      }
+      if (!unrecognized) return thrown instanceof Snooze ? await this.#checkSnooze(thrown, unhandledSteps) : thrown;
       // The handler is not at fault, so it gets an original error again without using an attempt.
       const text = `the step "${unrecognized}" runs again, since its error's class is unknown; add the option errors`;
       await run.warn(text);
@@ -141,6 +143,19 @@ export class Flow {
   #close(): Promise<void> {
     this.#run.closed = true;
     return (this.#run.settings.strict ? this.steps.called : this.steps.unclaimed).ended();
+  }
+
+  /** Applies rule J11, and returns the error to report. */
+  async #checkSnooze(snooze: Snooze, reopenedSteps: string[]): Promise<Error> {
+    const { unhandled, settings } = this.#run;
+    const call = unhandled.finalFailure(reopenedSteps);
+    if (!call || !settings.hasJournal || unhandled.hasCallSnoozed || settings.execution.draining.aborted) return snooze;
+    const text =
+      `the handler may snooze forever, because it has gone past the failure of ${call}, which every later run gets ` +
+      "again; repeat that call in a loop with a wait, or snooze inside a step";
+    if (settings.strict) return new PermanentError(text);
+    await this.#run.warn(text);
+    return snooze;
   }
 
   async #checkReturn(): Promise<void> {
@@ -183,9 +198,10 @@ export class Flow {
     const call = { type: Type.PATCH, name };
     await run.read();
     if (run.journal.reach(call)) return true;
-    if (run.journal.hasEntriesAhead) return false;
+    const concurrent = run.overlaps.active.step + run.overlaps.active.spawn > 0;
+    if (run.journal.hasEntriesAhead(concurrent)) return false;
     await run.reach(call);
-    return (await run.call(ChildService.method.amendJournal, { ...run.lease, patch: name })).patched;
+    return (await run.call(ChildService.method.amendJournal, { ...run.lease, patch: name, concurrent })).patched;
   }
 
   async #firstSignal<N extends string, T>(signals: N[], decode: Decoder<T>, options: WaitOptions) {
@@ -214,7 +230,11 @@ export class Flow {
     const entry = settled ?? (await this.#check(target, repeat, timeout));
     this.#repeats.set(identity, repeat + 1);
     this.#run.unhandled.onWait(entry.failedSpawns);
-    if (entry.outcome === JournalOutcome.TIMED_OUT) throw new WaitTimeout(`the wait has timed out before ${event}`);
+    if (entry.outcome === JournalOutcome.TIMED_OUT) {
+      this.#run.unhandled.onFailed(entry, entry.handled);
+      throw new WaitTimeout(`the wait has timed out before ${event}`);
+    }
+    this.#run.unhandled.supersede(entry);
     return entry;
   }
 
@@ -236,6 +256,7 @@ export class Flow {
     try {
       return await this.#run.overlaps.during(kind, name, body);
     } catch (error) {
+      this.#run.unhandled.hasCallSnoozed ||= error instanceof Snooze;
       throw permanentIf(status.INVALID_ARGUMENT, error);
     }
   }

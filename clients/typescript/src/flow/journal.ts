@@ -20,9 +20,14 @@ export class Journal {
   #furthest = -1;
   /** Every required entry before this position is reached. It only rises, so a run looks at each entry once. */
   #checked = 0;
+  /** The entries that a run with the same path will reach. */
+  readonly #path: readonly JournalEntry[];
+  /** Once `unknownPatch` has found none, it never will. */
+  #knowsPatches = false;
 
   constructor(entries: readonly JournalEntry[]) {
     this.#entries = entries;
+    this.#path = entries.filter((entry) => !mayBeSkipped(entry));
     this.#byIdentity = new Map(entries.map((entry) => [identityOf(entry), entry]));
     this.newestSteps = new Map(entries.filter(({ type }) => type === Type.STEP).map((entry) => [entry.name, entry]));
   }
@@ -41,9 +46,21 @@ export class Journal {
     this.#furthest = Math.max(this.#furthest, position);
   }
 
-  /** Whether earlier runs have come further than this one. */
-  get hasEntriesAhead(): boolean {
-    return this.#furthest < this.#entries.length - 1;
+  /** Whether earlier runs have come further than this one. A step in progress may reach any entry. */
+  hasEntriesAhead(concurrent: boolean): boolean {
+    return this.#furthest < ((concurrent ? this.#entries : this.#path).at(-1)?.position ?? -1);
+  }
+
+  /** Returns a recent, unreached patch, unless the run has shown that it takes the patch's branch anyway. */
+  unknownPatch(nowMs: number): JournalEntry | undefined {
+    let [hasCalls, hasMissed] = [false, false];
+    for (const entry of this.#knowsPatches ? [] : this.#path.toReversed()) {
+      const isMissed = !this.#reached.has(entry.position);
+      if (entry.type !== Type.PATCH) [hasCalls, hasMissed] = [true, hasMissed || isMissed];
+      else if (isMissed && isRecent(entry, nowMs) && (hasMissed || !hasCalls)) return entry;
+    }
+    this.#knowsPatches = true;
+    return undefined;
   }
 
   /** Returns the first entry that the run would skip by sending the call of this entry, or else a new call. */
@@ -57,7 +74,8 @@ export class Journal {
 
   /** Returns an entry that the run would skip by returning. */
   skippedByReturn(): JournalEntry | undefined {
-    const required = this.skippedBefore();
+    const effects = this.#path.filter(({ type, outcome }) => type !== Type.PATCH && outcome === JournalOutcome.DONE);
+    const required = this.skippedBefore() ?? effects.find(({ position }) => !this.#reached.has(position));
     if (required || this.#furthest >= this.#entries.length) return required;
     const calls = this.#entries.filter(({ type }) => type !== Type.PATCH);
     const last = calls.at(-1);
@@ -70,7 +88,7 @@ export class Journal {
     return this.#entries
       .slice(0, Math.max(skipped.position, this.#furthest))
       .filter(({ type, position }) => type === Type.PATCH && !this.#reached.has(position))
-      .some(({ startTime }) => startTime && nowMs - timestampMs(startTime) < RECENT_PATCH_MS);
+      .some((patch) => isRecent(patch, nowMs));
   }
 
   #isRequired(entry: JournalEntry): boolean {
@@ -80,6 +98,15 @@ export class Journal {
     const isOptionalStep = entry.type === Type.STEP && !isSettled(entry) && !followsMissedPatch;
     return entry.type !== Type.PATCH && !entry.concurrent && !isOptionalStep;
   }
+}
+
+function isRecent({ startTime }: JournalEntry, nowMs: number): boolean {
+  return !!startTime && nowMs - timestampMs(startTime) < RECENT_PATCH_MS;
+}
+
+/** Whether the call may have come from inside another, which later runs answer from the journal. */
+function mayBeSkipped({ type, nested, concurrent }: JournalEntry): boolean {
+  return nested || (type === Type.PATCH && concurrent);
 }
 
 /** Whether the entry's outcome is final, so that it answers its call. */

@@ -105,6 +105,8 @@ export class Run {
     await this.order.turn();
     const skipped = this.journal.skippedBefore(entry);
     if (skipped) await this.onSkipped(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
+    const patch = !entry && this.settings.strict && this.journal.unknownPatch(Date.now());
+    if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
     return { entry };
   }

@@ -1,11 +1,11 @@
 /** Runs the steps of one run, or answers them from the journal, by rules J3 to J5. */
 
-import { AsyncLocalStorage } from "node:async_hooks";
 import { isUint8Array } from "node:util/types";
 import { isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
 import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import { type Decoder, decodeStored, encodeResult, json } from "../values.js";
+import { isWithin, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
 import { checkName, outcomeOfRefusal, type Run } from "./run.js";
 import { type ErrorClass, rebuildError, type StoredError, storeError } from "./step-errors.js";
@@ -28,6 +28,8 @@ interface Step {
   readonly errors: readonly ErrorClass[];
   readonly overlap: Overlap;
   readonly mayBeInner: boolean;
+  /** Whether a step's function or a spawn's iterable has called it. */
+  readonly nested: boolean;
 }
 
 export class Steps {
@@ -40,31 +42,32 @@ export class Steps {
   /** Counts each name's errors that are in the journal. */
   readonly #repeats = new Map<string, number>();
   /**
-   * A run that is draining or closed begins only inner steps. Before Node.js 24, an AsyncLocalStorage slows down every
-   * promise of the process, so only the functions that are called from then on run in `#inside`. `#untracked` counts
-   * the earlier functions that are in progress. Until those have ended, any step may be an inner one.
+   * A run that is draining or closed begins only inner steps. This counts the functions from before then that are in
+   * progress. Until those have ended, any step may be an inner one, since a callback can lose its async context.
    */
-  #inside?: AsyncLocalStorage<true>;
-  #untracked = 0;
+  #earlier = 0;
 
   constructor(private readonly run: Run) {}
 
   get mayBeInside(): boolean {
-    return this.#untracked > 0 || !!this.#inside?.getStore();
+    return this.#earlier > 0 || isWithin(this);
   }
 
   async call<T>(name: string, work: () => unknown, { decode, errors }: StepOptions<T>): Promise<T> {
     const { run, mayBeInside: mayBeInner } = this;
     checkName("step", name);
     run.admit(mayBeInner);
+    const nested = isWithin(this) || isWithin(run);
     let answer: JournalEntry | undefined;
     const outcome = run.overlaps.during("step", name, async (overlap) => {
-      const step = { name, repeat: this.#repeats.get(name) ?? 0, work, errors: errors ?? [], overlap, mayBeInner };
+      const repeat = this.#repeats.get(name) ?? 0;
+      const step = { name, repeat, work, errors: errors ?? [], overlap, mayBeInner, nested };
       const { entry, settled } = await this.unclaimed.add(this.#reach(step));
       answer = settled;
       return settled ? this.#recall(step, settled) : this.#begin(step, entry);
     });
     const result = await this.called.add(outcome).finally(() => answer && run.order.turn(answer));
+    run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
       // The first run decodes the value too, so that it sees what later runs will see.
       return decodeStored(`step ${name}`, decode ?? json(), result, ResultEncoding.JSON_BYTES);
@@ -86,14 +89,14 @@ export class Steps {
     }
   }
 
-  #recall({ name, repeat, errors }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
+  #recall({ name, repeat, errors, nested }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
     if (outcome === JournalOutcome.DONE) return value;
     if (outcome === JournalOutcome.RESULT_LOST) {
       throw this.run.end(new PermanentError(`the step "${name}" has taken effect, but ${error?.message}`));
     }
     const rebuilt = rebuildError(error as StoredError, errors, this.run.settings.strict);
     this.#repeats.set(name, repeat + 1);
-    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent });
+    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent, nested });
     throw rebuilt.error;
   }
 
@@ -104,11 +107,7 @@ export class Steps {
       await this.#begun.ended();
       throw this.run.end(new Shutdown());
     }
-    try {
-      return await this.#begun.add(this.#perform(step, entry));
-    } finally {
-      if (!this.#begun.size) this.#inside?.disable();
-    }
+    return this.#begun.add(this.#perform(step, entry));
   }
 
   async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array> {
@@ -144,30 +143,27 @@ export class Steps {
   }
 
   async #work({ work }: Step): Promise<unknown> {
-    if (this.run.closed || this.run.settings.execution.draining.aborted) {
-      this.#inside ??= new AsyncLocalStorage();
-      return this.#inside.run(true, work);
-    }
-    this.#untracked++;
+    if (this.run.closed || this.run.settings.execution.draining.aborted) return within(this, work);
+    this.#earlier++;
     try {
-      return await work();
+      return await within(this, work);
     } finally {
-      this.#untracked--;
+      this.#earlier--;
     }
   }
 
   async #fail(step: Step, original: unknown): Promise<never> {
-    const { name, repeat, errors, overlap } = step;
+    const { name, repeat, errors, overlap, nested } = step;
     const { strict, hasJournal, execution } = this.run.settings;
-    if (!hasJournal || this.run.ended || execution.signal.aborted || unwrapShutdown(original) instanceof Snooze) {
-      throw original;
-    }
+    const isSnooze = unwrapShutdown(original) instanceof Snooze;
+    this.run.unhandled.hasCallSnoozed ||= isSnooze;
+    if (!hasJournal || this.run.ended || execution.signal.aborted || isSnooze) throw original;
     const stored = storeError(original);
     await this.#complete(step, { error: stored });
     this.#repeats.set(name, repeat + 1);
     const error = strict ? rebuildError(stored, errors, strict).error : original;
     if (strict && isError(original)) (error as Error).stack = original.stack;
-    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent });
+    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, nested });
     throw error;
   }
 
@@ -181,9 +177,9 @@ export class Steps {
     }
   }
 
-  #requestOf({ name, repeat, overlap }: Step, failure = {}) {
+  #requestOf({ name, repeat, overlap, nested }: Step, failure = {}) {
     const { id, job, idempotencyKey, token } = this.run.settings.execution;
-    const step = this.run.settings.hasJournal ? { executionId: id, repeat, ...overlap, ...failure } : undefined;
+    const step = this.run.settings.hasJournal ? { executionId: id, repeat, nested, ...overlap, ...failure } : undefined;
     return { namespace: job.namespace, key: `${idempotencyKey}/step/${name}`, token, step };
   }
 }

@@ -1,6 +1,8 @@
-/** Decides which failures a run has gone past without handling them, by rules J9 and J10. */
+/** Decides which failures a run has gone past without handling them, by rules J9 to J11. */
 
 import { isError, WaitTimeout } from "../failures.js";
+import { JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
+import { type Call, describe } from "./journal.js";
 
 const MAX_NAMED = 1_000;
 
@@ -11,6 +13,7 @@ export interface StepFailure {
   /** What the step's function threw, if it was called in this run. */
   original?: unknown;
   concurrent: boolean;
+  nested: boolean;
   /** Whether `error` was rebuilt without its class. */
   lacksClass?: boolean;
 }
@@ -24,6 +27,10 @@ export class Unhandled {
   /** The spawns whose failures a wait has reported, and the spawns that the handler has attended to. */
   readonly #failed = new Set<number>();
   readonly #noticed = new Set<number>();
+  /** The steps and waits whose latest calls have failed or timed out, by their descriptions. */
+  readonly #latest = new Map<string, { step: string; remembered: boolean; calls: number }>();
+  /** Whether a step or a spawn has thrown a snooze. */
+  hasCallSnoozed = false;
 
   constructor(private readonly strict: boolean) {}
 
@@ -33,6 +40,24 @@ export class Unhandled {
 
   onStepFailed(failure: StepFailure): void {
     this.#steps.push({ ...failure, calls: this.#calls });
+    if (!failure.nested) this.onFailed({ type: JournalEntryType.STEP, name: failure.name }, !("original" in failure));
+  }
+
+  /** Notes a step's error or a wait's timeout. */
+  onFailed(call: Call, remembered: boolean): void {
+    this.#latest.set(describe(call), { step: call.name ?? "", remembered, calls: this.#calls });
+  }
+
+  /** Notes that a step has succeeded, or that a wait has ended in time. */
+  supersede(call: Call): void {
+    this.#latest.delete(describe(call));
+  }
+
+  /** Describes a call that will fail again in every later run, if there is one. */
+  finalFailure(reopenedSteps: string[]): string | undefined {
+    return [...this.#latest].findLast(
+      ([, { step, remembered, calls }]) => (remembered || calls < this.#calls) && !reopenedSteps.includes(step),
+    )?.[0];
   }
 
   onChildFailed(spawn: number, error: unknown): void {

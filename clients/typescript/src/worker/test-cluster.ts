@@ -29,20 +29,25 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
     return entry;
   }
 
-  function recordStep(key: string, call: { repeat?: number; concurrent?: boolean }, fields: Partial<JournalEntry>) {
+  function recordStep(
+    key: string,
+    call: Partial<Pick<JournalEntry, "repeat" | "concurrent" | "nested">>,
+    fields: Partial<JournalEntry>,
+  ) {
     const entry = entryOf({ type: Type.STEP, name: key.replace(/^.*?\/step\//, ""), repeat: call.repeat });
     entry.concurrent ||= !!call.concurrent;
+    entry.nested = !!call.nested;
     if (fields.outcome !== Outcome.PENDING) entry.endTime = timestampFromMs(++lastEndMs);
     if (fields.outcome === Outcome.FAILED) failed.push(entry);
     Object.assign(entry, { error: undefined }, fields);
   }
 
-  function amend({ patch, unhandledSteps = [] }: Partial<AmendJournalRequest>) {
+  function amend({ patch, concurrent, unhandledSteps = [] }: Partial<AmendJournalRequest>) {
     for (const name of unhandledSteps) {
       const newest = journal.findLast((entry) => entry.type === Type.STEP && entry.name === name);
       if (newest) newest.handled = false;
     }
-    if (patch) entryOf({ type: Type.PATCH, name: patch }).outcome = Outcome.DONE;
+    if (patch) Object.assign(entryOf({ type: Type.PATCH, name: patch }), { outcome: Outcome.DONE, concurrent });
     return { patched: !!patch };
   }
 

@@ -1,9 +1,11 @@
-"""Decides which failures of steps and children a run has gone past without handling them (rules J9 and J10)."""
+"""Decides which failures of steps and children a run has gone past without handling them (rules J9 to J11)."""
 
 import asyncio
 import sys
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
+
+from raftsched.client.flows.journal import Identity
 
 
 class _Failure(NamedTuple):
@@ -35,21 +37,28 @@ class Failures:
         self._reported: set[int] = set()
         self._last_reported: set[int] = set()
         self._steps_since_wait: list[_Failure] = []
+        # The steps and waits whose latest calls have failed or timed out, by their descriptions.
+        self._latest: dict[str, _Failure] = {}
+        self.has_step_snoozed = False
 
     def begin_call(self) -> None:
         self.calls += 1
         self._caught.update(id(one.error) for one in self._sources(sys.exception(), set()))
 
-    def add_step(self, error: BaseException, name: str, *, is_concurrent: bool, is_remembered: bool) -> None:
-        failure = _Failure(error, self.calls, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
-        self._raised[id(error)] = failure
+    def add_step(self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool) -> None:
+        failure = _Failure(error, self.calls, call.name, is_concurrent=is_concurrent, is_remembered=is_remembered)
+        self._raised[id(error)] = self._latest[str(call)] = failure
         self._steps_since_wait.append(failure)
 
     def add_child(self, error: BaseException, spawn: int) -> None:
         self._raised[id(error)] = _Failure(error, self.calls, spawn=spawn)
 
-    def add_timeout(self, error: BaseException) -> None:
-        self._raised[id(error)] = _Failure(error, self.calls)
+    def add_timeout(self, error: BaseException, call: Identity, *, is_remembered: bool) -> None:
+        self._raised[id(error)] = self._latest[str(call)] = _Failure(error, self.calls, is_remembered=is_remembered)
+
+    def supersede(self, call: Identity) -> None:
+        """Notes that a step has succeeded, or that a wait has ended in time."""
+        self._latest.pop(str(call), None)
 
     def add_wait(self, failed_spawns: Iterable[int]) -> None:
         self._last_reported = set(failed_spawns)
@@ -74,6 +83,13 @@ class Failures:
             sources = [*sources, *(one for one in cancelled if any(one.calls == source.calls for source in sources))]
         steps = {one.step for one in sources if one.step and self._may_count_as_handled(one)}
         return steps, spawns | {one.spawn for one in sources if one.spawn}
+
+    def final_failure(self, reopened_steps: set[str]) -> str | None:
+        """Describes a call that will fail again in every later run, if there is one."""
+        for call, failure in reversed(self._latest.items()):
+            if (failure.is_remembered or failure.calls < self.calls) and failure.step not in reopened_steps:
+                return call
+        return None
 
     def is_for_lost_attribute(self, error: BaseException, steps: set[str]) -> bool:
         """Whether the handler has failed to read an attribute in the remembered error of one of these steps."""

@@ -1,6 +1,6 @@
 """Compares the calls of one run with the journal of the earlier runs (rules J6 to J8). It does no I/O."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import takewhile
 from typing import NamedTuple, Self
 
@@ -45,6 +45,11 @@ def is_settled(entry: JournalEntry) -> bool:
     return entry.handled or entry.outcome in (child_pb2.JOURNAL_OUTCOME_DONE, child_pb2.JOURNAL_OUTCOME_RESULT_LOST)
 
 
+def _may_be_skipped(entry: JournalEntry) -> bool:
+    """Whether the call may have come from inside another, which later runs answer from the journal."""
+    return entry.nested or (entry.type == PATCH and entry.concurrent)
+
+
 class Journal:
     """The entries that a run found at its start, and which of them it has reached. An entry's position is its index."""
 
@@ -57,6 +62,10 @@ class Journal:
         self._furthest = -1
         # The positions of the required entries, last first. Invariant: the one at the list's end is unreached.
         self._required = [position for position in reversed(range(len(entries))) if self._is_required(position)]
+        # The positions of the entries that a run with the same path will reach.
+        self._path = [position for position, entry in enumerate(entries) if not _may_be_skipped(entry)]
+        # Once `unknown_patch` has found none, it never will.
+        self._knows_patches = False
 
     def find(self, call: Identity) -> JournalEntry | None:
         position = self._positions.get(call)
@@ -69,10 +78,22 @@ class Journal:
         while self._required and (self._required[-1] in self._reached or not self._is_required(self._required[-1])):
             self._required.pop()
 
-    @property
-    def has_entries_ahead(self) -> bool:
-        """Whether an earlier run got further than this run has so far."""
-        return self._furthest < len(self._entries) - 1
+    def has_entries_ahead(self, *, is_concurrent: bool) -> bool:
+        """Whether an earlier run got further than this run has so far. A step in progress may reach any entry."""
+        positions = range(len(self._entries)) if is_concurrent else self._path
+        return bool(positions) and self._furthest < positions[-1]
+
+    def unknown_patch(self, is_recent: Callable[[JournalEntry], bool]) -> JournalEntry | None:
+        """Returns a recent, unreached patch, unless the run has shown that it takes the patch's branch anyway."""
+        has_calls = has_missed = False
+        for position in () if self._knows_patches else reversed(self._path):
+            entry, is_missed = self._entries[position], position not in self._reached
+            if entry.type != PATCH:
+                has_calls, has_missed = True, has_missed or is_missed
+            elif is_missed and is_recent(entry) and (has_missed or not has_calls):
+                return entry
+        self._knows_patches = True
+        return None
 
     def missed_before(self, call: Identity) -> JournalEntry | None:
         """Returns the entry that the run should have reached before it sends this call, if there is one."""
@@ -84,6 +105,9 @@ class Journal:
         """Returns the entry that the run should have reached before it returns, if there is one."""
         if self._required:
             return self._entries[self._required[-1]]
+        for entry in (self._entries[position] for position in self._path if position not in self._reached):
+            if entry.type != PATCH and entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+                return entry
         backwards = [position for position, entry in enumerate(self._entries) if entry.type != PATCH][::-1]
         if not backwards or len(self._entries) in self._reached:
             return None

@@ -50,6 +50,7 @@ _MAX_UNHANDLED = 1_000
 _MAX_NAME_LENGTH = 150
 
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
+_in_operation: ContextVar[bool] = ContextVar("raftsched_in_operation", default=False)
 
 
 @dataclass(eq=False, slots=True)
@@ -57,6 +58,8 @@ class Operation:
     """A step, spawn or wait in progress."""
 
     kind: str
+    # Whether a step's function or a spawn's iterable has called it.
+    is_nested: bool = field(default_factory=_in_operation.get)
     # Whether another operation has been in progress at the same time.
     is_concurrent: bool = False
     # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
@@ -185,6 +188,7 @@ class Run:
             self.used.add((kind, name))
             self._running.add(operation)
             self.failures.begin_call()
+        outside = _in_operation.set(True)
         try:
             yield operation
         except BaseException:
@@ -196,6 +200,11 @@ class Run:
             for waiter in operation.waiters:
                 if waiter.set_running_or_notify_cancel():
                     waiter.set_result(None)
+            _in_operation.reset(outside)
+
+    @property
+    def has_operations(self) -> bool:
+        return bool(self._running)
 
     async def wait_for(self, calls: Calls, is_awaited: Callable[[Operation], bool]) -> None:
         """Waits until no such operation is in progress."""
@@ -219,6 +228,8 @@ class Run:
                     return entry
         if missed is not None:
             await self._leave_journal(calls, missed, call)
+        if entry is None and self.is_strict and (patch := self.journal.unknown_patch(_is_recent)):
+            self._leave_to_newer_code(patch)
         if call.type in (STEP, SPAWN, WAIT) and (block := transactions.installed.open_block()):
             text = (
                 f"A rollback cannot undo {call}, which is inside {block}. Call it outside of the transaction, or open"
@@ -261,13 +272,15 @@ class Run:
         awaits_all = self.is_strict and isinstance(error, Exception)
         await self.wait_for(calls, lambda one: one.can_end and (one.has_failed or (awaits_all and one.has_begun)))
 
-    async def conclude(self, calls: Calls, error: BaseException | None) -> BaseException | None:
+    async def conclude(self, calls: Calls, error: BaseException | None, *, is_draining: bool) -> BaseException | None:
         """Takes what the handler has raised, or None after a return, and returns what to report. Safe to repeat."""
         if self.ending is None and self.has_journal and not self._has_concluded:
             self._has_concluded = True
             await self.close(calls, error)
             if error is not None:
-                await self._name_unhandled(calls, error)
+                reopened_steps = await self._name_unhandled(calls, error)
+                if isinstance(error, Snooze) and not (is_draining or self.failures.has_step_snoozed):
+                    await self._check_snooze(calls, reopened_steps)
             else:
                 try:
                     await self._check_return(calls)
@@ -275,8 +288,8 @@ class Run:
                     return self.ending
         return error if self.ending is None else self.ending
 
-    async def _name_unhandled(self, calls: Calls, error: BaseException) -> None:
-        """Applies rule J10."""
+    async def _name_unhandled(self, calls: Calls, error: BaseException) -> set[str]:
+        """Applies rule J10, and returns the steps that it has named."""
         steps, spawns = self.failures.unhandled(error)
         if not self.is_strict:
             newest = self.journal.newest_steps.values()
@@ -290,6 +303,19 @@ class Run:
             await self._amend(
                 calls, unhandled_steps=sorted(steps)[:_MAX_UNHANDLED], unhandled_spawns=sorted(spawns)[:_MAX_UNHANDLED]
             )
+        return steps
+
+    async def _check_snooze(self, calls: Calls, reopened_steps: set[str]) -> None:
+        """Applies rule J11."""
+        if call := self.failures.final_failure(reopened_steps):
+            text = (
+                f"The handler may snooze forever, because it has gone past the failure of {call}, which every later run"
+                " gets again. Repeat that call in a loop with a wait, or snooze inside a step."
+            )
+            if self.is_strict:
+                self.ending = PermanentError(text)
+            else:
+                await self._warn(calls, text)
 
     async def _check_return(self, calls: Calls) -> None:
         if not self.ends_early and (missed := self.journal.missed_at_return()) is not None:
@@ -312,9 +338,12 @@ class Run:
             await self._warn(calls, text)
             return
         for patch in self.journal.patches_passed_over(call):
-            if abs(time.time() - patch.start_time.seconds) < _RECENT_PATCH_S:
-                self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")
+            if _is_recent(patch):
+                self._leave_to_newer_code(patch)
         self.end(JournalMismatch(text, metadata={"position": str(missed.position)}))
+
+    def _leave_to_newer_code(self, patch: JournalEntry) -> NoReturn:
+        self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")
 
     async def _warn(self, calls: Calls, text: str) -> None:
         if not self._has_warned:
@@ -329,6 +358,10 @@ class Run:
             await calls.ask(partial(_send, child_pb2.AmendJournalRequest(**self.lease, **fields)))
         except RaftschedError as error:
             logger.warning("the journal could not be amended with %s: %s", fields, error)
+
+
+def _is_recent(patch: JournalEntry) -> bool:
+    return abs(time.time() - patch.start_time.seconds) < _RECENT_PATCH_S
 
 
 def refuse_in_step(verb: str) -> None:

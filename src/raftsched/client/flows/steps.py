@@ -55,6 +55,7 @@ class Steps:
         await self.run.admit(calls)
         with self.run.operation("step", name) as operation:
             stored = await _Step(self, calls, name, operation).result(function, codec)
+        self.run.failures.supersede(Identity(STEP, name))
         try:
             # The first run decodes the stored value too, so that every run continues with an equal one.
             return codec.decode(bytes(stored))
@@ -173,17 +174,19 @@ class _Step:
 
     async def _record_error(self, error: BaseException) -> None:
         run = self._run
+        if isinstance(error, Snooze):
+            run.failures.has_step_snoozed = True
+            return
         is_over = run.ending is not None or self._steps.stopped() is not None
         # If an outer step runs again, its inner steps that failed must run again too.
-        if run.has_journal and not (is_over or self._is_nested or isinstance(error, Snooze)):
+        if run.has_journal and not (is_over or self._is_nested):
             self._operation.has_failed = True
             await self._ask(self._completion(b"", error=stored_error(error)))
             self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)
 
     def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
-        name = self._identity.name
-        self._steps.repeats[name] += 1
-        self._run.failures.add_step(error, name, is_concurrent=is_concurrent, is_remembered=is_remembered)
+        self._steps.repeats[self._identity.name] += 1
+        self._run.failures.add_step(error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered)
 
     def _refuse_after_stop(self) -> None:
         if (stop := self._steps.stopped()) is not None:
@@ -205,6 +208,7 @@ class _Step:
                 execution_id=self._run.lease["execution_id"],
                 repeat=self._identity.repeat,
                 concurrent=self._operation.is_concurrent,
+                nested=self._operation.is_nested,
                 **outcome,
             )
         return fields

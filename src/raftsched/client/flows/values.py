@@ -18,7 +18,7 @@ from typing import Any
 from raftsched.client.errors import InvalidField
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.messages.failure_reports import PlainFailure
-from raftsched.client.messages.results import encode_result, to_compact_json
+from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES, encode_result, to_compact_json
 from raftsched.client.tasks.body import result_codec, return_annotation
 from raftsched.client.tasks.task import Sent, handle_from, handle_parts
 
@@ -122,7 +122,7 @@ class StepCodec:
             raise
 
     def _by_annotation(self, value: object) -> bytes:
-        encoded = self._codec.encode_result(value) or b"null"
+        encoded = self._codec.encode_result(value, MAX_SMALL_RESULT_BYTES) or b"null"
         return self._packed(json.loads(encoded), None) if encoded.startswith(_WITH_SHAPE) else encoded
 
     def _with_shape(self, value: object) -> bytes:

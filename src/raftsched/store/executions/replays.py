@@ -1,10 +1,13 @@
-"""Reads whether a dead letter is resolved, and which execution has taken its place. Rules and queries share this."""
+"""Reads whether a dead letter is resolved, and what takes its place in a replay. Rules and queries share this."""
 
+from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.v1 import execution_pb2
 
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
+_MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
 
 
 def is_finished(execution_row: bytes) -> bool:
@@ -13,6 +16,21 @@ def is_finished(execution_row: bytes) -> bool:
     return status in TERMINAL and (
         status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
     )
+
+
+def keeps_payload(level: int, execution_row: bytes) -> bool:
+    """Whether the replay uses a payload that is stored with the dead letter, rather than the job's current payload.
+
+    From level 3 on, it does so only if that payload was given in a trigger, a manual run of the job.
+    """
+    flags = execution_row[rows.EXECUTION_CAUSE]
+    if level < levels.OWN_PAYLOAD_TYPES:
+        return bool(flags & rows.OWN_PAYLOAD)
+    # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
+    # flag OLD_PAYLOAD identifies such a copy, but levels 1 and 2 did not set it. Their rows are recognised by the cause
+    # instead: only a trigger, or a replay of one, can have a trigger's payload.
+    may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
+    return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 
 
 def latest_replay(executions: ExecutionReader, execution: int) -> tuple[int, bytes | None]:

@@ -30,7 +30,7 @@ from raftsched.client import (
     Worker,
     WorkflowNotFound,
 )
-from raftsched.client.messages.results import MAX_RESULT_BYTES
+from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 from tests.waiting import eventually
@@ -171,8 +171,8 @@ async def test_an_oversized_or_unserializable_result_fails_permanently(node: str
         other = await client.create("strange", run_at=datetime.now(UTC), queue="large")
         assert len(await result_of(client, fits.id)) == MAX_RESULT_BYTES
         for job, reported in (
-            (over, "the handler returned 65,537 bytes; a result has at most 65,536: store it elsewhere"),
-            (other, "the handler returned a object that is not JSON"),
+            (over, "the handler returned 4,194,305 bytes; a result has at most 4,194,304: store it elsewhere"),
+            (other, "the handler returned a value of type object that is not JSON"),
         ):
             dead = await ended(client, job.id)
             assert dead.state is JobState.DEAD_LETTER
@@ -269,7 +269,7 @@ async def test_an_ack_has_a_result_column_only_if_a_handler_returned_something()
 
         @worker.handler("much")
         async def much(_context: Context, _payload: bytes) -> bytes:
-            return bytes(MAX_RESULT_BYTES)
+            return bytes(MAX_SMALL_RESULT_BYTES)
 
         async with serving(worker):
             without = cluster.add("quiet", 10)

@@ -21,7 +21,7 @@ def test_a_refused_value_does_not_affect_the_next() -> None:
     value: list[object] = []
     for wrong in (math.nan, {1}, {(1,): 1}, value):
         value[:] = [wrong]
-        with pytest.raises(PlainFailure, match="a list that is not JSON"):
+        with pytest.raises(PlainFailure, match="type list that is not JSON"):
             encode_result(value)
         value[:] = [1]
         assert encode_result(value) == b"[1]"

@@ -159,9 +159,9 @@ def apply_amend_journal(context: ApplyContext, command: AmendJournalRequest) -> 
     is_patched = bool(command.patch) and not journals.predates_journals(writer, run.journal.id)
     if is_patched and not run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_PATCH, command.patch)):
         run.check_room()
-        run.append(
-            identity, JournalEntry(type=JOURNAL_ENTRY_TYPE_PATCH, name=command.patch, outcome=JOURNAL_OUTCOME_DONE)
-        )
+        patch = JournalEntry(type=JOURNAL_ENTRY_TYPE_PATCH, name=command.patch, concurrent=command.concurrent)
+        patch.outcome = JOURNAL_OUTCOME_DONE
+        run.append(identity, patch)
     if command.warning:
         run.journal.warning = command.warning[: limits.JOURNAL_WARNING_MAX_LENGTH]
         run.journal.warning_token = command.token

@@ -5,7 +5,7 @@ newest entry of a name ever changes. Workers of 0.4.0 send no `StepCall`, so the
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed
@@ -45,6 +45,7 @@ def claim(context: ApplyContext, command: ClaimKey, of_level_4: DedupRow | None)
         repeat=call.repeat,
         outcome=JOURNAL_OUTCOME_PENDING,
         concurrent=call.concurrent,
+        nested=call.nested,
     )
     if (
         not stored
@@ -121,6 +122,16 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
             run.reset_attempts()
     run.replace(stored)
     return True
+
+
+def refuse_step_call(context: ApplyContext, command: ClaimKey | CompleteKey) -> None:
+    """Raises InvalidField if the command has a `step`. Call it for a key that is no step of a journal."""
+    if command.HasField("step") and context.level >= levels.JOURNALS:
+        raise InvalidField(
+            f"is only for the key IDEMPOTENCY_KEY{SEPARATOR}NAME in the execution's namespace, claimed with"
+            " keep_while_unfinished under a lease that has a journal",
+            field="step",
+        )
 
 
 def check_error(error: StepError) -> None:

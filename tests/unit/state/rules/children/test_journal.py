@@ -11,7 +11,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.journal import list_entries
-from raftsched.state.results import Done, JobChanged, JournalAmended, KeyClaimed, Replayed, WaitChecked
+from raftsched.state.results import Done, JobChanged, JournalAmended, KeyClaimed, Rejected, Replayed, WaitChecked
 from raftsched.store import keys
 from raftsched.v1 import child_pb2
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND, WAIT_OUTCOME_TIMED_OUT
@@ -99,6 +99,16 @@ def test_a_failed_step_runs_again_unless_its_run_has_begun_another_call(node: No
     assert flow.outcomes() == "handled PENDING"
     flow.amend(unhandled_steps=["card"])
     assert flow.outcomes() == "FAILED PENDING"
+
+
+@pytest.mark.parametrize("key", ["mail", "0@0/step/mail"])
+def test_a_key_that_is_no_step_refuses_the_fields_of_one(node: Node, key: str) -> None:
+    flow = Flow(node)
+    for command, result in ((flow.claim("mail"), KeyClaimed), (flow.completion("mail", error=DECLINED), Done)):
+        command.key = key
+        assert node.want(Rejected, command).error.field == "step"
+        command.ClearField("step")
+        node.want(result, command)
 
 
 def test_late_copies_of_a_step_that_is_called_again_change_nothing(node: Node) -> None:
