@@ -195,21 +195,23 @@ class Model:
                 end = "failed" if job.failed_before_cancel else "skipped"
                 self._notifications.append(Notification(job, ONCE, end, True))
             if job.recurs:
-                self._pass_held_failures(job)
+                self._pass_held_failures(job, job)
 
-    def _pass_held_failures(self, gone: Job) -> None:
-        """Gives `none_failed` downstreams the failures that a pause has kept from a job that gets no more ticks."""
+    def _pass_held_failures(self, gone: Job, origin: Job) -> None:
+        """Gives downstreams the failures that a pause has kept from a job that gets no more ticks."""
         for job in [one for one in self.downstreams(gone) if not one.is_cancelled]:
             has_ticks = any(one.recurs and not (one.is_cancelled or one.is_exhausted) for one in job.upstreams)
-            if job.spec.rule == "NONE_FAILED":
-                ticks_ms = {key for one in (self.present() if has_ticks else [job]) for key in one.outcomes}
+            if job.spec.rule in ("ALL_SUCCESS", "NONE_FAILED"):
+                ticks_ms = {
+                    key for one in (self.present() if has_ticks or job.is_paused else [job]) for key in one.outcomes
+                }
                 for key in sorted(ticks_ms - {ONCE, *gone.decided}):
-                    if not job.outcomes.get(key, {}).get(gone) and self._has_held_failure(gone, key):
+                    if not job.outcomes.get(key, {}).get(gone) and self._has_held_failure(gone, key, origin):
                         job.outcomes.setdefault(key, {})[gone], job.outcome_numbers[key, gone] = "failed", 0
             if not (has_ticks or job.is_paused):
-                self._pass_held_failures(job)
+                self._pass_held_failures(job, origin)
 
-    def _has_held_failure(self, job: Job, key: int) -> bool:
+    def _has_held_failure(self, job: Job, key: int, origin: Job | None = None) -> bool:
         """Like `_is_ruled_out`, but the pause may also be that of a transitive upstream."""
         key = key if job.recurs else ONCE
         if key in job.decided or not job.upstreams:
@@ -219,7 +221,11 @@ class Model:
             one
             for one in job.upstreams
             if not (counted.get(one) or one.is_gone)
-            and (key in one.failed_before_cancel if one.is_cancelled else self._has_held_failure(one, key))
+            and (
+                key in one.failed_before_cancel
+                if one.is_cancelled and one is not origin
+                else self._has_held_failure(one, key, origin)
+            )
         ]
         ends = ["failed" if one in held else end for one, end in zip(job.upstreams, self.ends(job, key), strict=True)]
         has_tick = key in job.outcomes or any(one.recurs == job.recurs for one in held)

@@ -40,6 +40,8 @@ class DependencyQueue:
         # An index of the queued NOTIFY items. It is built when it is first needed, and is None again once the queue is
         # empty.
         self._ends: _Ends | None = None
+        # The number of queued GONE items, by their origin. It is built and dropped together with `_ends`.
+        self._origins: dict[int, int] = {}
 
     @property
     def is_empty(self) -> bool:
@@ -75,6 +77,11 @@ class DependencyQueue:
     def pending_end_ticks(self, packed_job: bytes) -> list[int]:
         """Returns the scheduled times of the job's queued NOTIFY items that may create a downstream's instance."""
         return [time_ms for time_ms, opens in self._ends_of(packed_job) if opens]
+
+    def is_origin(self, job: int) -> bool:
+        """Whether a GONE item is queued for a downstream that this job's end has left without ticks."""
+        self._index()
+        return job in self._origins
 
     def is_skip_pending(self, packed_job: bytes, time_ms: int) -> bool:
         """Whether the item that `add_excluded` queued for exactly this tick is still waiting."""
@@ -121,7 +128,7 @@ class DependencyQueue:
         cursor = self._writer.cursor(self._table)
         if not cursor.set_range(keys.graph_work(1)) or not cursor.key().startswith(keys.NO_JOB):
             # The numbers restart at 1, which is what a restarted node would derive from an empty queue.
-            self._next, self._ends = 1, None
+            self._next, self._ends, self._origins = 1, None, {}
 
     def refresh_has_edges(self) -> None:
         """Recomputes `has_edges`.
@@ -131,10 +138,13 @@ class DependencyQueue:
         self.has_edges = self._is_in_use()
 
     def _ends_of(self, packed_job: bytes) -> Collection[tuple[int, bool]]:
+        self._index()
+        return self._ends.get(keys.unpack_id(packed_job), ()) if self._ends else ()
+
+    def _index(self) -> None:
         if self._ends is None and not self.is_empty:
             self._ends = {}
             self._count(queued_dependency_work(self._writer), 1)
-        return self._ends.get(keys.unpack_id(packed_job), ()) if self._ends else ()
 
     def _count(self, items: Iterable[Work], change: int) -> None:
         if self._ends is None:
@@ -146,6 +156,8 @@ class DependencyQueue:
                     ends[end] = count
                 elif not ends:
                     del self._ends[work.job]
+            elif work.kind == WorkKind.GONE and (count := self._origins.pop(work.execution, 0) + change):
+                self._origins[work.execution] = count
 
     def _items(self, key: bytes) -> Iterator[Work]:
         """Yields a row's items. As a generator, it reads the row only if the caller iterates."""

@@ -101,7 +101,8 @@ class WorkKind(IntEnum):
     FORGET = 4
     # All jobs of the workflow `job` have been removed: delete the names of its steps.
     FORGET_WORKFLOW = 5
-    # Notify the downstreams of the recurring `job` that it will not run again.
+    # Notify the downstreams of the recurring `job` that it will not run again. From level 5 on, `execution` has the
+    # *origin*: the upstream, possibly indirect, whose end has left `job` without ticks, or 0.
     GONE = 6
     # The occurrence of an instance of `job` has left the overlap queue: it became `execution`, or was skipped (0).
     LEFT_QUEUE = 7

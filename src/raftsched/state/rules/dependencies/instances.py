@@ -209,7 +209,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
             units += kept_instances.release(context, downstream, time_ms)
     if seen_ms:
         return units, seen_ms
-    _fail_if_no_upstream_recurs(context, job)
+    _fail_if_no_upstream_recurs(context, job, origin=work.execution or work.job)
     # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
     # must check all their instances for that exclusion.
     context.graph.add_excluded(downstream, 1, keys.MAX_MS)
@@ -217,25 +217,28 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
 
 
 def _needs_held_failures(context: ApplyContext, job: DependentJob) -> bool:
-    """Whether the job would start if a failure that a pause holds back counted as a skip."""
-    return job.wait.rule == Rule.NONE_FAILED and context.level >= levels.LASTING_FAILURES
+    """Whether the job would start, or pass on a mere skip, if it did not count a failure that a pause holds back."""
+    may_skip = job.wait.rule == Rule.ALL_SUCCESS and job.wait.recurring
+    return (may_skip or job.wait.rule == Rule.NONE_FAILED) and context.level >= levels.LASTING_FAILURES
 
 
 def _count_held_failures(context: ApplyContext, job: DependentJob, work: Work) -> Progress:
     """Counts an upstream that is gone as failed for its next ticks that are ruled out; see lasting_failures.py.
 
-    This creates missing instances, because the upstream's rows may be deleted before another upstream creates them.
+    This creates missing instances, because the upstream's rows may be deleted before another upstream creates them. A
+    job that is now gone too needs none: its own GONE item follows, and the origin's rows stay until then.
     """
     upstream = keys.pack_id(work.job)
     if not _needs_held_failures(context, job):
         return 0, 0
-    search = FailureSearch(context, upstream)
+    is_gone = _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED
+    search = FailureSearch(context, upstream, origin=keys.pack_id(work.execution))
     ticks_ms = search.ticks_ms(work.seen_ms, limit := max(1, INSTANCES_AT_ONCE // search.units))
     for time_ms in ticks_ms:
         instance = keys.pack_id(time_ms)
         is_counted = context.writer.get(context.tables.waits, job.packed_job + instance + upstream) is not None
         if not is_counted and search.is_ruled_out(instance):
-            opens_ms = 0 if _are_all_gone(job.wait) else search.opens_ms(instance)
+            opens_ms = 0 if is_gone else search.opens_ms(instance)
             notify(context, job.packed_job, Work(WorkKind.NOTIFY, work.job, time_ms, 0, Ended.FAILED, opens_ms))
     return search.units * (1 + len(ticks_ms)), ticks_ms[-1] if len(ticks_ms) == limit else 0
 
@@ -244,11 +247,13 @@ def _are_all_gone(wait: Wait) -> bool:
     return wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
 
 
-def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob) -> None:
+def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob, origin: int = 0) -> None:
+    """`origin` is the job whose end has led here, if any; see WorkKind.GONE."""
     if _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
         if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
-            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job)))
+            origin = origin if context.level >= levels.LASTING_FAILURES else 0
+            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job), execution=origin))
 
 
 def _count_as_skipped(

@@ -27,9 +27,14 @@ def outcome_of_cancelled(context: ApplyContext, packed_job: bytes, instance: byt
 
 
 class FailureSearch:
-    """Evaluates the rules of a job and of its transitive upstreams as if none of them were paused."""
+    """Evaluates the rules of a job and of its transitive upstreams as if none of them were paused.
 
-    def __init__(self, context: ApplyContext, packed_job: bytes, edges: int = _MAX_EDGES) -> None:
+    It looks beyond no cancelled upstream except `origin`, whose cancel is only now being passed on.
+    """
+
+    def __init__(
+        self, context: ApplyContext, packed_job: bytes, edges: int = _MAX_EDGES, origin: bytes = keys.NO_JOB
+    ) -> None:
         self._context, self._job = context, packed_job
         # The dependent jobs that the search has reached, each with the upstreams that it has followed.
         self._jobs: dict[bytes, tuple[Wait, list[bytes]]] = {}
@@ -38,7 +43,7 @@ class FailureSearch:
         for job in reached:
             if job not in self._jobs and (value := self._row(job)):
                 wait = Wait.unpack(value)
-                room = 0 if job != packed_job and is_cancelled(context, job) else edges + 1 - len(reached)
+                room = 0 if job not in (packed_job, origin) and is_cancelled(context, job) else edges + 1 - len(reached)
                 followed = id_columns.split_ids(wait.upstreams[: room * keys.ID_BYTES])
                 self._jobs[job] = wait, followed
                 reached += followed

@@ -223,6 +223,10 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         elif work.kind == WorkKind.LEFT_QUEUE:
             left -= instances.left_queue(context, keys.pack_id(work.job), work.instance, work.execution)
             context.graph.done(key)
+        elif work.kind == WorkKind.FORGET and context.graph.is_origin(work.job):
+            # Indirect downstreams have yet to search the job's instances; see lasting_failures.py.
+            context.graph.done(key)
+            context.graph.add(work)
         else:
             forget = _forget if work.kind == WorkKind.FORGET else _forget_workflow
             left -= forget(context, key, work, left)

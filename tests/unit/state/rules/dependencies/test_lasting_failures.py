@@ -5,7 +5,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.results import Rejected
-from raftsched.state.rules.dependencies import instances
+from raftsched.state.rules.dependencies import instances, work_queue
 from raftsched.store import keys
 from tests.unit.state.support.graphs import NONE_FAILED, UPSTREAM_FAILED, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command
@@ -75,11 +75,30 @@ def test_a_failure_that_a_pause_holds_back_survives_a_cancel(
     assert world.fired(deploy) == fails.count(False)
 
 
-def test_the_failure_of_a_cancelled_paused_job_passes_the_job_behind_it(node: Node) -> None:
+@pytest.mark.parametrize("command", [command_pb2.CancelJob, command_pb2.DeleteJob])
+@pytest.mark.parametrize("paused", [[3], [2], [3, 4], [3, 5]], ids=str)
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_a_failure_that_a_pause_holds_back_reaches_indirect_downstreams(
+    node: Node, monkeypatch: pytest.MonkeyPatch, command: type, paused: list[int], is_waiting: bool
+) -> None:
     world = Graph(node)
-    test, _, build, _, deploy = world.create([[], [], [0], [2], [1, 3]], rules={4: NONE_FAILED}, every_ms=MINUTE_MS)
-    node.do(command_pb2.PauseJob(job=build))
-    world.finish(test, fail=True)
-    node.do(cancel_command(build))
+    jobs = world.create([[], [], [0], [2], [3], [4], [1, 5]], rules={6: NONE_FAILED}, every_ms=MINUTE_MS)
+    test, _, _, build, *_, deploy = jobs
+    node.batch(*(command_pb2.PauseJob(job=jobs[at]) for at in paused))
+    for number, fail in enumerate([True, False, True]):
+        node.advance(MINUTE_MS if number else 0)
+        world.finish(test, fail=fail)
+    if is_waiting:
+        world.run_all()
+    with monkeypatch.context() as patch:
+        patch.setattr(work_queue, "MAX_UNITS", 2)
+        node.do(command(job=build))
+    node.machine.commit()
+    node.reopen()
+    world.drain()
     world.run_all()
-    assert not world.fired(deploy)
+    for at in set(paused) - {3}:
+        node.do(command_pb2.ResumeJob(job=jobs[at]))
+    world.run_all()
+    assert (world.fired(deploy), len(node.skipped(deploy))) == (1, 2)
+    assert (keys.pack_id(build) in dict(node.table("waits"))) == (command is command_pb2.CancelJob)
