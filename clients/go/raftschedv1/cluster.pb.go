@@ -280,21 +280,27 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALERT HealthProblemKind = 8
 	// A member cannot keep up with its workers, so more workers would not help. It is still SERVING. Since 0.5.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NODE_OVERLOADED HealthProblemKind = 9
+	// A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_DISK_FILLING HealthProblemKind = 12
+	// The state stays larger than its size budget. Since 0.5.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_SIZE_BUDGET HealthProblemKind = 13
 )
 
 // Enum value maps for HealthProblemKind.
 var (
 	HealthProblemKind_name = map[int32]string{
-		0: "HEALTH_PROBLEM_KIND_UNSPECIFIED",
-		1: "HEALTH_PROBLEM_KIND_NODE",
-		2: "HEALTH_PROBLEM_KIND_ALARM",
-		3: "HEALTH_PROBLEM_KIND_CHANNEL",
-		4: "HEALTH_PROBLEM_KIND_NO_WORKER",
-		5: "HEALTH_PROBLEM_KIND_NO_HANDLER",
-		6: "HEALTH_PROBLEM_KIND_FAILING",
-		7: "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
-		8: "HEALTH_PROBLEM_KIND_ALERT",
-		9: "HEALTH_PROBLEM_KIND_NODE_OVERLOADED",
+		0:  "HEALTH_PROBLEM_KIND_UNSPECIFIED",
+		1:  "HEALTH_PROBLEM_KIND_NODE",
+		2:  "HEALTH_PROBLEM_KIND_ALARM",
+		3:  "HEALTH_PROBLEM_KIND_CHANNEL",
+		4:  "HEALTH_PROBLEM_KIND_NO_WORKER",
+		5:  "HEALTH_PROBLEM_KIND_NO_HANDLER",
+		6:  "HEALTH_PROBLEM_KIND_FAILING",
+		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
+		8:  "HEALTH_PROBLEM_KIND_ALERT",
+		9:  "HEALTH_PROBLEM_KIND_NODE_OVERLOADED",
+		12: "HEALTH_PROBLEM_KIND_DISK_FILLING",
+		13: "HEALTH_PROBLEM_KIND_SIZE_BUDGET",
 	}
 	HealthProblemKind_value = map[string]int32{
 		"HEALTH_PROBLEM_KIND_UNSPECIFIED":     0,
@@ -307,6 +313,8 @@ var (
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":    7,
 		"HEALTH_PROBLEM_KIND_ALERT":           8,
 		"HEALTH_PROBLEM_KIND_NODE_OVERLOADED": 9,
+		"HEALTH_PROBLEM_KIND_DISK_FILLING":    12,
+		"HEALTH_PROBLEM_KIND_SIZE_BUDGET":     13,
 	}
 )
 
@@ -1313,8 +1321,10 @@ type GetHealthResponse struct {
 	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
 	// Problems of nodes come first. At most five problems of a kind are listed, followed by one entry that summarizes the
 	// rest.
-	Problems      []*HealthProblem `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
-	Index         uint64           `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	Problems []*HealthProblem `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
+	Index    uint64           `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	// Unset if the node is not SERVING. Since 0.5.0.
+	Storage       *Storage `protobuf:"bytes,5,opt,name=storage,proto3" json:"storage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1377,6 +1387,209 @@ func (x *GetHealthResponse) GetIndex() uint64 {
 	return 0
 }
 
+func (x *GetHealthResponse) GetStorage() *Storage {
+	if x != nil {
+		return x.Storage
+	}
+	return nil
+}
+
+// The size budget of the state, and the forecast for the disks.
+type Storage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A few sentences about both. A forecast that is listed as a problem is not repeated here.
+	Summary string `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"`
+	// The size of the state above which the oldest successes are removed; 0 if there is no budget.
+	BudgetBytes uint64 `protobuf:"varint,2,opt,name=budget_bytes,json=budgetBytes,proto3" json:"budget_bytes,omitempty"`
+	// The budget has removed successes that fired until this time. Unset if it has not shortened the history.
+	EvictedUntilTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=evicted_until_time,json=evictedUntilTime,proto3" json:"evicted_until_time,omitempty"`
+	// One entry for each member that reports its disk, ascending by id.
+	Disks         []*DiskForecast `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Storage) Reset() {
+	*x = Storage{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Storage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Storage) ProtoMessage() {}
+
+func (x *Storage) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Storage.ProtoReflect.Descriptor instead.
+func (*Storage) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Storage) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *Storage) GetBudgetBytes() uint64 {
+	if x != nil {
+		return x.BudgetBytes
+	}
+	return 0
+}
+
+func (x *Storage) GetEvictedUntilTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EvictedUntilTime
+	}
+	return nil
+}
+
+func (x *Storage) GetDisks() []*DiskForecast {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+// When a member's disk will be full.
+type DiskForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The size of the file system.
+	DiskBytes uint64 `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// The size of the state, without its free pages.
+	StateBytes uint64 `protobuf:"varint,3,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	// What the state may still gain: the free space and the state's free pages, less the disk reserve.
+	RoomBytes uint64 `protobuf:"varint,4,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"`
+	// The lasting growth of the state, and the time over which it was measured. `observed` is unset in the first minute.
+	GrowthBytesPerDay uint64               `protobuf:"varint,5,opt,name=growth_bytes_per_day,json=growthBytesPerDay,proto3" json:"growth_bytes_per_day,omitempty"`
+	Observed          *durationpb.Duration `protobuf:"bytes,6,opt,name=observed,proto3" json:"observed,omitempty"`
+	// When the room will be used up. Unset if retention or the budget ends the growth first, or beyond a year.
+	FullTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=full_time,json=fullTime,proto3" json:"full_time,omitempty"`
+	// The retention settings that would fit together. Each is unset unless a change of it would help.
+	FittingMaxAge     *durationpb.Duration `protobuf:"bytes,8,opt,name=fitting_max_age,json=fittingMaxAge,proto3" json:"fitting_max_age,omitempty"`
+	FittingRequestIds *durationpb.Duration `protobuf:"bytes,9,opt,name=fitting_request_ids,json=fittingRequestIds,proto3" json:"fitting_request_ids,omitempty"`
+	FittingAuditAge   *durationpb.Duration `protobuf:"bytes,10,opt,name=fitting_audit_age,json=fittingAuditAge,proto3" json:"fitting_audit_age,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *DiskForecast) Reset() {
+	*x = DiskForecast{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskForecast) ProtoMessage() {}
+
+func (x *DiskForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
+func (*DiskForecast) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DiskForecast) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetDiskBytes() uint64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetStateBytes() uint64 {
+	if x != nil {
+		return x.StateBytes
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetRoomBytes() uint64 {
+	if x != nil {
+		return x.RoomBytes
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetGrowthBytesPerDay() uint64 {
+	if x != nil {
+		return x.GrowthBytesPerDay
+	}
+	return 0
+}
+
+func (x *DiskForecast) GetObserved() *durationpb.Duration {
+	if x != nil {
+		return x.Observed
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetFullTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FullTime
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetFittingMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.FittingMaxAge
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetFittingRequestIds() *durationpb.Duration {
+	if x != nil {
+		return x.FittingRequestIds
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetFittingAuditAge() *durationpb.Duration {
+	if x != nil {
+		return x.FittingAuditAge
+	}
+	return nil
+}
+
 // The fields from `node` on are set where they apply. If the problem concerns many jobs, these fields describe the
 // latest failure.
 type HealthProblem struct {
@@ -1410,7 +1623,7 @@ type HealthProblem struct {
 
 func (x *HealthProblem) Reset() {
 	*x = HealthProblem{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1635,7 @@ func (x *HealthProblem) String() string {
 func (*HealthProblem) ProtoMessage() {}
 
 func (x *HealthProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1648,7 @@ func (x *HealthProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProblem.ProtoReflect.Descriptor instead.
 func (*HealthProblem) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HealthProblem) GetKind() HealthProblemKind {
@@ -1568,7 +1781,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1793,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1806,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Alarm) GetKind() AlarmKind {
@@ -1625,7 +1838,7 @@ type Kept struct {
 
 func (x *Kept) Reset() {
 	*x = Kept{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1850,7 @@ func (x *Kept) String() string {
 func (*Kept) ProtoMessage() {}
 
 func (x *Kept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1863,7 @@ func (x *Kept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Kept.ProtoReflect.Descriptor instead.
 func (*Kept) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Kept) GetSkippedRanges() uint64 {
@@ -1708,7 +1921,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1933,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1946,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Node) GetId() uint32 {
@@ -1797,7 +2010,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +2022,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2035,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Queue) GetName() string {
@@ -1864,7 +2077,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1876,7 +2089,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1889,7 +2102,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Worker) GetSession() uint64 {
@@ -1949,7 +2162,7 @@ type StartVerificationRequest struct {
 
 func (x *StartVerificationRequest) Reset() {
 	*x = StartVerificationRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1961,7 +2174,7 @@ func (x *StartVerificationRequest) String() string {
 func (*StartVerificationRequest) ProtoMessage() {}
 
 func (x *StartVerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1974,7 +2187,7 @@ func (x *StartVerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartVerificationRequest.ProtoReflect.Descriptor instead.
 func (*StartVerificationRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 type StartVerificationResponse struct {
@@ -1988,7 +2201,7 @@ type StartVerificationResponse struct {
 
 func (x *StartVerificationResponse) Reset() {
 	*x = StartVerificationResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +2213,7 @@ func (x *StartVerificationResponse) String() string {
 func (*StartVerificationResponse) ProtoMessage() {}
 
 func (x *StartVerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +2226,7 @@ func (x *StartVerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartVerificationResponse.ProtoReflect.Descriptor instead.
 func (*StartVerificationResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StartVerificationResponse) GetIndex() uint64 {
@@ -2031,7 +2244,7 @@ type GetVerificationRequest struct {
 
 func (x *GetVerificationRequest) Reset() {
 	*x = GetVerificationRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2256,7 @@ func (x *GetVerificationRequest) String() string {
 func (*GetVerificationRequest) ProtoMessage() {}
 
 func (x *GetVerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2269,7 @@ func (x *GetVerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerificationRequest.ProtoReflect.Descriptor instead.
 func (*GetVerificationRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 type GetVerificationResponse struct {
@@ -2085,7 +2298,7 @@ type GetVerificationResponse struct {
 
 func (x *GetVerificationResponse) Reset() {
 	*x = GetVerificationResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2310,7 @@ func (x *GetVerificationResponse) String() string {
 func (*GetVerificationResponse) ProtoMessage() {}
 
 func (x *GetVerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2323,7 @@ func (x *GetVerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerificationResponse.ProtoReflect.Descriptor instead.
 func (*GetVerificationResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetVerificationResponse) GetNode() uint32 {
@@ -2195,7 +2408,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2420,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2433,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupRequest) GetWithoutQuorum() bool {
@@ -2241,7 +2454,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2466,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2479,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupResponse) GetData() []byte {
@@ -2296,7 +2509,7 @@ type BackupContents struct {
 
 func (x *BackupContents) Reset() {
 	*x = BackupContents{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2521,7 @@ func (x *BackupContents) String() string {
 func (*BackupContents) ProtoMessage() {}
 
 func (x *BackupContents) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2534,7 @@ func (x *BackupContents) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupContents.ProtoReflect.Descriptor instead.
 func (*BackupContents) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BackupContents) GetJobs() uint64 {
@@ -2360,7 +2573,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2585,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2598,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AddNodeRequest) GetId() uint32 {
@@ -2418,7 +2631,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2643,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2656,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AddNodeResponse) GetNodes() []*Node {
@@ -2464,7 +2677,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2689,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2702,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoveNodeRequest) GetId() uint32 {
@@ -2515,7 +2728,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2740,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2753,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoveNodeResponse) GetNodes() []*Node {
@@ -2562,7 +2775,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2787,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2800,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TransferLeadershipRequest) GetTo() uint32 {
@@ -2613,7 +2826,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2838,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2851,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() uint32 {
@@ -2723,12 +2936,33 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x12\x14\n" +
 	"\x05nodes\x18\x06 \x03(\rR\x05nodes\"A\n" +
 	"\x10GetHealthRequest\x12-\n" +
-	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xad\x01\n" +
+	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xde\x01\n" +
 	"\x11GetHealthResponse\x12/\n" +
 	"\averdict\x18\x01 \x01(\x0e2\x15.raftsched.v1.VerdictR\averdict\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x127\n" +
 	"\bproblems\x18\x03 \x03(\v2\x1b.raftsched.v1.HealthProblemR\bproblems\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\x92\x04\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\x12/\n" +
+	"\astorage\x18\x05 \x01(\v2\x15.raftsched.v1.StorageR\astorage\"\xc2\x01\n" +
+	"\aStorage\x12\x18\n" +
+	"\asummary\x18\x01 \x01(\tR\asummary\x12!\n" +
+	"\fbudget_bytes\x18\x02 \x01(\x04R\vbudgetBytes\x12H\n" +
+	"\x12evicted_until_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x10evictedUntilTime\x120\n" +
+	"\x05disks\x18\x04 \x03(\v2\x1a.raftsched.v1.DiskForecastR\x05disks\"\xf7\x03\n" +
+	"\fDiskForecast\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x02 \x01(\x04R\tdiskBytes\x12\x1f\n" +
+	"\vstate_bytes\x18\x03 \x01(\x04R\n" +
+	"stateBytes\x12\x1d\n" +
+	"\n" +
+	"room_bytes\x18\x04 \x01(\x04R\troomBytes\x12/\n" +
+	"\x14growth_bytes_per_day\x18\x05 \x01(\x04R\x11growthBytesPerDay\x125\n" +
+	"\bobserved\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bobserved\x127\n" +
+	"\tfull_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bfullTime\x12A\n" +
+	"\x0ffitting_max_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\rfittingMaxAge\x12I\n" +
+	"\x13fitting_request_ids\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11fittingRequestIds\x12E\n" +
+	"\x11fitting_audit_age\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0ffittingAuditAge\"\x92\x04\n" +
 	"\rHealthProblem\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.raftsched.v1.HealthProblemKindR\x04kind\x12\x16\n" +
 	"\x06severe\x18\x02 \x01(\bR\x06severe\x12\x18\n" +
@@ -2860,7 +3094,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xec\x02\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xb7\x03\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -2871,7 +3105,9 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +
-	"#HEALTH_PROBLEM_KIND_NODE_OVERLOADED\x10\t*\xa7\x01\n" +
+	"#HEALTH_PROBLEM_KIND_NODE_OVERLOADED\x10\t\x12$\n" +
+	" HEALTH_PROBLEM_KIND_DISK_FILLING\x10\f\x12#\n" +
+	"\x1fHEALTH_PROBLEM_KIND_SIZE_BUDGET\x10\r*\xa7\x01\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ALARM_KIND_CLOCK\x10\b\x12\x1b\n" +
@@ -2927,7 +3163,7 @@ func file_raftsched_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_raftsched_v1_cluster_proto_goTypes = []any{
 	(ProtectionState)(0),               // 0: raftsched.v1.ProtectionState
 	(PortCallers)(0),                   // 1: raftsched.v1.PortCallers
@@ -2946,46 +3182,48 @@ var file_raftsched_v1_cluster_proto_goTypes = []any{
 	(*ProtectionGap)(nil),              // 14: raftsched.v1.ProtectionGap
 	(*GetHealthRequest)(nil),           // 15: raftsched.v1.GetHealthRequest
 	(*GetHealthResponse)(nil),          // 16: raftsched.v1.GetHealthResponse
-	(*HealthProblem)(nil),              // 17: raftsched.v1.HealthProblem
-	(*Alarm)(nil),                      // 18: raftsched.v1.Alarm
-	(*Kept)(nil),                       // 19: raftsched.v1.Kept
-	(*Node)(nil),                       // 20: raftsched.v1.Node
-	(*Queue)(nil),                      // 21: raftsched.v1.Queue
-	(*Worker)(nil),                     // 22: raftsched.v1.Worker
-	(*StartVerificationRequest)(nil),   // 23: raftsched.v1.StartVerificationRequest
-	(*StartVerificationResponse)(nil),  // 24: raftsched.v1.StartVerificationResponse
-	(*GetVerificationRequest)(nil),     // 25: raftsched.v1.GetVerificationRequest
-	(*GetVerificationResponse)(nil),    // 26: raftsched.v1.GetVerificationResponse
-	(*BackupRequest)(nil),              // 27: raftsched.v1.BackupRequest
-	(*BackupResponse)(nil),             // 28: raftsched.v1.BackupResponse
-	(*BackupContents)(nil),             // 29: raftsched.v1.BackupContents
-	(*AddNodeRequest)(nil),             // 30: raftsched.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),            // 31: raftsched.v1.AddNodeResponse
-	(*RemoveNodeRequest)(nil),          // 32: raftsched.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 33: raftsched.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 34: raftsched.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 35: raftsched.v1.TransferLeadershipResponse
-	(*ReadOptions)(nil),                // 36: raftsched.v1.ReadOptions
-	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
-	(AccessMode)(0),                    // 39: raftsched.v1.AccessMode
+	(*Storage)(nil),                    // 17: raftsched.v1.Storage
+	(*DiskForecast)(nil),               // 18: raftsched.v1.DiskForecast
+	(*HealthProblem)(nil),              // 19: raftsched.v1.HealthProblem
+	(*Alarm)(nil),                      // 20: raftsched.v1.Alarm
+	(*Kept)(nil),                       // 21: raftsched.v1.Kept
+	(*Node)(nil),                       // 22: raftsched.v1.Node
+	(*Queue)(nil),                      // 23: raftsched.v1.Queue
+	(*Worker)(nil),                     // 24: raftsched.v1.Worker
+	(*StartVerificationRequest)(nil),   // 25: raftsched.v1.StartVerificationRequest
+	(*StartVerificationResponse)(nil),  // 26: raftsched.v1.StartVerificationResponse
+	(*GetVerificationRequest)(nil),     // 27: raftsched.v1.GetVerificationRequest
+	(*GetVerificationResponse)(nil),    // 28: raftsched.v1.GetVerificationResponse
+	(*BackupRequest)(nil),              // 29: raftsched.v1.BackupRequest
+	(*BackupResponse)(nil),             // 30: raftsched.v1.BackupResponse
+	(*BackupContents)(nil),             // 31: raftsched.v1.BackupContents
+	(*AddNodeRequest)(nil),             // 32: raftsched.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),            // 33: raftsched.v1.AddNodeResponse
+	(*RemoveNodeRequest)(nil),          // 34: raftsched.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 35: raftsched.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 36: raftsched.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 37: raftsched.v1.TransferLeadershipResponse
+	(*ReadOptions)(nil),                // 38: raftsched.v1.ReadOptions
+	(*timestamppb.Timestamp)(nil),      // 39: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 40: google.protobuf.Duration
+	(AccessMode)(0),                    // 41: raftsched.v1.AccessMode
 }
 var file_raftsched_v1_cluster_proto_depIdxs = []int32{
-	36, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
-	37, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
-	20, // 2: raftsched.v1.GetStatusResponse.nodes:type_name -> raftsched.v1.Node
-	21, // 3: raftsched.v1.GetStatusResponse.queues:type_name -> raftsched.v1.Queue
-	22, // 4: raftsched.v1.GetStatusResponse.workers:type_name -> raftsched.v1.Worker
-	37, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
+	38, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
+	39, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
+	22, // 2: raftsched.v1.GetStatusResponse.nodes:type_name -> raftsched.v1.Node
+	23, // 3: raftsched.v1.GetStatusResponse.queues:type_name -> raftsched.v1.Queue
+	24, // 4: raftsched.v1.GetStatusResponse.workers:type_name -> raftsched.v1.Worker
+	39, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
 	6,  // 6: raftsched.v1.GetStatusResponse.health:type_name -> raftsched.v1.NodeHealth
-	18, // 7: raftsched.v1.GetStatusResponse.alarms:type_name -> raftsched.v1.Alarm
-	19, // 8: raftsched.v1.GetStatusResponse.kept:type_name -> raftsched.v1.Kept
-	38, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
-	37, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
-	38, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
+	20, // 7: raftsched.v1.GetStatusResponse.alarms:type_name -> raftsched.v1.Alarm
+	21, // 8: raftsched.v1.GetStatusResponse.kept:type_name -> raftsched.v1.Kept
+	40, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
+	39, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
+	40, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
 	11, // 12: raftsched.v1.GetStatusResponse.protection:type_name -> raftsched.v1.Protection
 	0,  // 13: raftsched.v1.Protection.state:type_name -> raftsched.v1.ProtectionState
-	39, // 14: raftsched.v1.Protection.access_mode:type_name -> raftsched.v1.AccessMode
+	41, // 14: raftsched.v1.Protection.access_mode:type_name -> raftsched.v1.AccessMode
 	12, // 15: raftsched.v1.Protection.nodes:type_name -> raftsched.v1.NodePorts
 	14, // 16: raftsched.v1.Protection.gaps:type_name -> raftsched.v1.ProtectionGap
 	13, // 17: raftsched.v1.NodePorts.client:type_name -> raftsched.v1.Port
@@ -2993,40 +3231,48 @@ var file_raftsched_v1_cluster_proto_depIdxs = []int32{
 	13, // 19: raftsched.v1.NodePorts.http:type_name -> raftsched.v1.Port
 	1,  // 20: raftsched.v1.Port.callers:type_name -> raftsched.v1.PortCallers
 	2,  // 21: raftsched.v1.ProtectionGap.kind:type_name -> raftsched.v1.ProtectionGapKind
-	36, // 22: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
+	38, // 22: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
 	3,  // 23: raftsched.v1.GetHealthResponse.verdict:type_name -> raftsched.v1.Verdict
-	17, // 24: raftsched.v1.GetHealthResponse.problems:type_name -> raftsched.v1.HealthProblem
-	4,  // 25: raftsched.v1.HealthProblem.kind:type_name -> raftsched.v1.HealthProblemKind
-	37, // 26: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
-	5,  // 27: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
-	7,  // 28: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
-	37, // 29: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
-	8,  // 30: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
-	29, // 31: raftsched.v1.BackupResponse.contents:type_name -> raftsched.v1.BackupContents
-	39, // 32: raftsched.v1.BackupContents.access_mode:type_name -> raftsched.v1.AccessMode
-	20, // 33: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
-	20, // 34: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
-	9,  // 35: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
-	15, // 36: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
-	23, // 37: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
-	25, // 38: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
-	27, // 39: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
-	30, // 40: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
-	32, // 41: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
-	34, // 42: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
-	10, // 43: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
-	16, // 44: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
-	24, // 45: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
-	26, // 46: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
-	28, // 47: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
-	31, // 48: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
-	33, // 49: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
-	35, // 50: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
-	43, // [43:51] is the sub-list for method output_type
-	35, // [35:43] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	19, // 24: raftsched.v1.GetHealthResponse.problems:type_name -> raftsched.v1.HealthProblem
+	17, // 25: raftsched.v1.GetHealthResponse.storage:type_name -> raftsched.v1.Storage
+	39, // 26: raftsched.v1.Storage.evicted_until_time:type_name -> google.protobuf.Timestamp
+	18, // 27: raftsched.v1.Storage.disks:type_name -> raftsched.v1.DiskForecast
+	40, // 28: raftsched.v1.DiskForecast.observed:type_name -> google.protobuf.Duration
+	39, // 29: raftsched.v1.DiskForecast.full_time:type_name -> google.protobuf.Timestamp
+	40, // 30: raftsched.v1.DiskForecast.fitting_max_age:type_name -> google.protobuf.Duration
+	40, // 31: raftsched.v1.DiskForecast.fitting_request_ids:type_name -> google.protobuf.Duration
+	40, // 32: raftsched.v1.DiskForecast.fitting_audit_age:type_name -> google.protobuf.Duration
+	4,  // 33: raftsched.v1.HealthProblem.kind:type_name -> raftsched.v1.HealthProblemKind
+	39, // 34: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
+	5,  // 35: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
+	7,  // 36: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
+	39, // 37: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
+	8,  // 38: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
+	31, // 39: raftsched.v1.BackupResponse.contents:type_name -> raftsched.v1.BackupContents
+	41, // 40: raftsched.v1.BackupContents.access_mode:type_name -> raftsched.v1.AccessMode
+	22, // 41: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
+	22, // 42: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
+	9,  // 43: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
+	15, // 44: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
+	25, // 45: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
+	27, // 46: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
+	29, // 47: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
+	32, // 48: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
+	34, // 49: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
+	36, // 50: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
+	10, // 51: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
+	16, // 52: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
+	26, // 53: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
+	28, // 54: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
+	30, // 55: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
+	33, // 56: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
+	35, // 57: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
+	37, // 58: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
+	51, // [51:59] is the sub-list for method output_type
+	43, // [43:51] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_cluster_proto_init() }
@@ -3036,16 +3282,16 @@ func file_raftsched_v1_cluster_proto_init() {
 	}
 	file_raftsched_v1_access_proto_init()
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
 	file_raftsched_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	file_raftsched_v1_cluster_proto_msgTypes[25].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_cluster_proto_rawDesc), len(file_raftsched_v1_cluster_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -56,6 +56,7 @@ class DiskForecast:
     # The retention settings that would fit; None where a change would not help.
     fitting_max_age: timedelta | None
     fitting_request_ids: timedelta | None
+    fitting_audit_age: timedelta | None
 
 
 @frozen(kw_only=True)

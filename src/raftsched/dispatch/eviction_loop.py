@@ -21,7 +21,7 @@ LEAST_LIMIT, LIMIT, BEHIND_LIMIT = 200, 1_000, 4_000
 SLICE_BYTES = 32 << 20
 # Eviction is *behind* while the state exceeds its budget by more than this fraction.
 TOLERANCE = 0.02
-# The pauses after a slice that was too small for the excess, after any other slice, and while there is nothing to do.
+# The pauses after a slice that was too small for the excess, between other measurements, and while nothing may go.
 LEAST_WAIT_S, WAIT_S, IDLE_WAIT_S = 0.005, 0.1, 1.0
 # The budget counts as unmet once eviction has been behind, or has had nothing left to remove, for this long.
 UNMET_AFTER_S = 15.0
@@ -39,6 +39,8 @@ class EvictionLoop:
         self._in_flight = False
         # Monotonic times: the end of the current pause, and the last time at which the budget was met.
         self._not_before_s = self._met_s = 0.0
+        # Whether the state exceeded its budget when it was last measured.
+        self._is_over = False
         # Whether the excess needed more than the latest slice, and whether that slice ran out of old executions.
         self._needs_more = self._is_exhausted = False
         # The result of the latest measurement. It is replaced and never changed, so other threads may read it.
@@ -52,17 +54,18 @@ class EvictionLoop:
         """Proposes the next slice if one is due. Returns the seconds until the next call, or None for no hurry."""
         if self._in_flight or self._machine.level < levels.SIZE_BUDGET:
             return None
-        if now_s >= self._not_before_s:
-            self._not_before_s = now_s + IDLE_WAIT_S
-            self._measure(self._machine.view(), now_s)
-        return self._not_before_s - now_s if self.status.budget_bytes else None
+        if now_s < self._not_before_s:
+            return self._not_before_s - now_s if self._is_over else None
+        self._not_before_s = now_s + WAIT_S
+        self._measure(self._machine.view(), now_s)
+        return None
 
     def _measure(self, view: View, now_s: float) -> None:
         own = self._settings.max_size
         budget = (eviction_rows.initial_budget(view) if own is None else own).bytes_on(self._disk_bytes())
         excess = view.used_bytes - budget if budget else 0
-        is_behind = excess > budget * TOLERANCE
-        if excess <= 0 or not (is_behind or self._is_exhausted):
+        self._is_over, is_behind = excess > 0, excess > budget * TOLERANCE
+        if not self._is_over or not (is_behind or self._is_exhausted):
             self._met_s = now_s
         self.status = report_pb2.BudgetStatus(
             budget_bytes=budget,
@@ -71,7 +74,7 @@ class EvictionLoop:
             min_age_ms=self._settings.min_age_ms,
             max_age_ms=self._settings.age_ms,
         )
-        if excess > 0:
+        if self._is_over:
             # An excess of 1 % takes at most 1 % of the executions. The quota of bytes stops sooner at large ones.
             stored = self._machine.counters.executions - count_removed(view)
             self._propose(1 + stored * excess // (budget + excess), excess, BEHIND_LIMIT if is_behind else LIMIT)
@@ -90,8 +93,8 @@ class EvictionLoop:
         wait_s = IDLE_WAIT_S
         if isinstance(result, Evicted):
             self._is_exhausted = result.is_exhausted
-            if result.removed and not result.done:
-                wait_s = LEAST_WAIT_S if self._needs_more else WAIT_S
-            elif not result.is_exhausted and not result.done:
+            if result.removed and self._needs_more and not result.done:
+                wait_s = LEAST_WAIT_S
+            elif result.removed or not (result.is_exhausted or result.done):
                 wait_s = WAIT_S
         self._in_flight, self._not_before_s = False, self._clock.monotonic() + wait_s

@@ -14,6 +14,8 @@ _MIN_RESERVE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
 # The threshold for a warning is a tenth of the disk, but at most this much; see `is_nearly_short`.
 _AMPLE_BYTES = 10 << 30
+# The log may take this much however full the disk is.
+_LOG_BYTES = 256 << 20
 _MAX_BALLAST_BYTES = 128 << 20
 # Smaller amounts are not worth releasing, because every commit frees some pages that the next commits need again.
 _MIN_RELEASE_BYTES = 256 << 10
@@ -22,6 +24,11 @@ _MIN_RELEASE_BYTES = 256 << 10
 def default_reserve(total: int) -> int:
     """Returns a twentieth of the disk, within bounds, and no more than a quarter of a tiny disk."""
     return min(max(total // 20, _MIN_RESERVE_BYTES), _MAX_RESERVE_BYTES, total // 4)
+
+
+def largest_state(total: int) -> int:
+    """Returns the size of a state that leaves room for the log, and raises no warning; at least a tenth of the disk."""
+    return max(total - 2 * default_reserve(total) - _LOG_BYTES, total // 10)
 
 
 def usable_bytes(free: int, reusable: int) -> int:

@@ -53,9 +53,10 @@ class Forecast(NamedTuple):
     observed_ms: int = 0
     # None if the growth ends before the disk is full.
     full_in_ms: int | None = None
-    # The retention ages of executions and of request ids that would fit together; 0 where a change would not help.
+    # The retention ages that would fit together; 0 where a change would not help.
     fitting_age_ms: int = 0
     fitting_request_id_age_ms: int = 0
+    fitting_audit_age_ms: int = 0
 
     @property
     def is_urgent(self) -> bool:
@@ -73,8 +74,8 @@ class _Trend(NamedTuple):
     lasted_ms: float | None = None
 
     def age_for(self, room: float) -> int:
-        """Returns the retention age at which the part gains only `room`; 0 if none does, or if it gains less anyway."""
-        if self.lasted_ms is None or not 0 < room < self.left:
+        """Returns the retention age at which the part gains only `room`; 0 if there is none."""
+        if self.lasted_ms is None or room <= 0:
             return 0
         return max(SECOND_MS, int(self.lasted_ms + room / self.rate))
 
@@ -167,13 +168,20 @@ def _project(seen: Forecast, trends: Mapping[Part, _Trend], room: int) -> Foreca
 
     if gain(_HORIZON_MS) <= room:
         return seen
-    jobs, request_ids = trends[Part.JOBS], trends[Part.REQUEST_IDS]
-    others = (trends[Part.DEDUP_KEYS], trends[Part.AUDIT])
-    shared = room * _MARGIN - sum(min(one.rate * _HORIZON_MS, one.left) for one in others)
-    # Request ids prevent duplicate jobs, so they are shortened only if they need more than half of the room.
-    for_request_ids = min(request_ids.left, max(shared / 2, shared - jobs.left))
+    seen = seen._replace(full_in_ms=bisect_right(range(_HORIZON_MS), room, key=gain))
+    # Each part gets an equal share of the room, and leaves what it does not need to the larger parts. No setting of a
+    # node shortens dedup keys.
+    needs = {part: min(one.rate * _HORIZON_MS, one.left) for part, one in trends.items()}
+    shared, ages_ms = room * _MARGIN - needs.pop(Part.DEDUP_KEYS), dict[Part, int]()
+    for part in sorted(needs, key=needs.__getitem__):
+        share = shared / (len(needs) - len(ages_ms))
+        ages_ms[part] = trends[part].age_for(share) if share < needs[part] else 0
+        if share < needs[part] and not ages_ms[part]:
+            # No retention stops this part, so shortening the others would not be enough.
+            return seen
+        shared -= min(share, needs[part])
     return seen._replace(
-        full_in_ms=bisect_right(range(_HORIZON_MS), room, key=gain),
-        fitting_age_ms=jobs.age_for(shared - for_request_ids),
-        fitting_request_id_age_ms=request_ids.age_for(for_request_ids),
+        fitting_age_ms=ages_ms[Part.JOBS],
+        fitting_request_id_age_ms=ages_ms[Part.REQUEST_IDS],
+        fitting_audit_age_ms=ages_ms[Part.AUDIT],
     )

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from raftsched.model.disk_capacity import largest_state
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import (
     DAY_MS,
@@ -32,7 +33,7 @@ class SizeBudget(NamedTuple):
     percent: int = 0
 
     def bytes_on(self, disk_bytes: int) -> int:
-        return self.size_bytes or disk_bytes * self.percent // 100
+        return self.size_bytes or min(disk_bytes * self.percent // 100, largest_state(disk_bytes))
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,9 +51,9 @@ class DiskForecaster:
         room = max(0, disk.free + disk.reusable - disk.reserve)
         evicts = 0 < budget.budget_bytes < used + room and not budget.is_unmet
         found = growth.forecast(self._samples, bounds, room, evicts=evicts)
-        if budget.is_unmet and budget.is_exhausted:
-            # The old successes are gone already.
-            found = found._replace(fitting_age_ms=0)
+        if budget.is_unmet and budget.is_exhausted and found.fitting_age_ms:
+            # The old successes are gone already, so no retention stops the growth of the jobs.
+            found = growth.Forecast(found.bytes_per_day, found.observed_ms, found.full_in_ms)
         if now_s >= self._save_s:
             self._save_s = now_s + SAVE_EVERY_S
             self.save()

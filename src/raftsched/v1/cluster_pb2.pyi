@@ -312,7 +312,7 @@ class Storage(_message.Message):
     def __init__(self, summary: _Optional[str] = ..., budget_bytes: _Optional[int] = ..., evicted_until_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskForecast, _Mapping]]] = ...) -> None: ...
 
 class DiskForecast(_message.Message):
-    __slots__ = ("node", "disk_bytes", "state_bytes", "room_bytes", "growth_bytes_per_day", "observed", "full_time", "fitting_max_age", "fitting_request_ids")
+    __slots__ = ("node", "disk_bytes", "state_bytes", "room_bytes", "growth_bytes_per_day", "observed", "full_time", "fitting_max_age", "fitting_request_ids", "fitting_audit_age")
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -322,6 +322,7 @@ class DiskForecast(_message.Message):
     FULL_TIME_FIELD_NUMBER: _ClassVar[int]
     FITTING_MAX_AGE_FIELD_NUMBER: _ClassVar[int]
     FITTING_REQUEST_IDS_FIELD_NUMBER: _ClassVar[int]
+    FITTING_AUDIT_AGE_FIELD_NUMBER: _ClassVar[int]
     node: int
     disk_bytes: int
     state_bytes: int
@@ -331,7 +332,8 @@ class DiskForecast(_message.Message):
     full_time: _timestamp_pb2.Timestamp
     fitting_max_age: _duration_pb2.Duration
     fitting_request_ids: _duration_pb2.Duration
-    def __init__(self, node: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., growth_bytes_per_day: _Optional[int] = ..., observed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., full_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., fitting_max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_request_ids: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    fitting_audit_age: _duration_pb2.Duration
+    def __init__(self, node: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., growth_bytes_per_day: _Optional[int] = ..., observed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., full_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., fitting_max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_request_ids: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_audit_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
     __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error")

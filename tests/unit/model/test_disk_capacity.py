@@ -3,6 +3,7 @@
 import pytest
 
 from raftsched.model import disk_capacity
+from raftsched.model.retention import SizeBudget
 
 MIB, GIB = 1 << 20, 1 << 30
 
@@ -48,3 +49,7 @@ def test_a_disk_with_ample_space_needs_no_release_or_ballast() -> None:
 
 def test_a_removed_ballast_is_not_recreated_during_a_shortage() -> None:
     assert disk_capacity.ballast_size(free=110 * MIB, reusable=0, reserve=100 * MIB) == 0
+
+
+def test_a_share_of_a_small_disk_leaves_room_for_the_log_and_the_reserve() -> None:
+    assert [SizeBudget(percent=50).bytes_on(mib << 20) >> 20 for mib in (0, 500, 1_024, 10_240)] == [0, 50, 256, 5_120]

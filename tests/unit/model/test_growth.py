@@ -63,7 +63,7 @@ def test_an_import_raises_no_alarm_once_it_has_ended(length_ms: int) -> None:
 def test_a_budget_ends_the_growth_of_jobs_but_not_of_request_ids() -> None:
     assert forecasts(steady, DAY_MS, 3 * DAY_MS, evicts=True)[-1].full_in_ms is None
     found = forecasts(steady, DAY_MS, 3 * DAY_MS, steady, evicts=True)[-1]
-    assert found[2:] == pytest.approx((2 * DAY_MS, 0, 2.6 * DAY_MS))
+    assert found[2:] == pytest.approx((2 * DAY_MS, 0, 2.6 * DAY_MS, 0))
 
 
 def test_samples_from_the_future_are_dropped() -> None:

@@ -16,7 +16,7 @@ from raftsched.store.sizes import part_bytes, table_bytes
 from raftsched.v1.cluster_pb2 import DiskForecast, HealthProblem, Storage
 
 _NO_FIT = (
-    "A shorter `max_age` would not help. Look for waiting jobs, dead letters, dedup keys and audit records, and for"
+    "A shorter `max_age` would not help. Look for waiting jobs, dead letters and dedup keys, and for"
     " jobs with a retention of their own, or enlarge the disks."
 )
 
@@ -33,6 +33,9 @@ def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage
     if budget.is_unmet:
         problems.append(_unmet_budget(budget, view))
     if disks:
+        capacity, node = min((disk.state_bytes + disk.room_bytes, node) for node, disk in disks.items())
+        if capacity < budget.budget_bytes:
+            sentences.append(f"Only {rough_size(capacity)} fit on the disk of node {node}, so lower `max_size`.")
         # All nodes store the same data, so one problem stands for all disks.
         node, disk = min(disks.items(), key=lambda one: _urgency(one[1]))
         if disk.is_urgent:
@@ -64,6 +67,7 @@ def _forecast(node: int, disk: DiskOutlook, now_ms: int) -> DiskForecast:
         full_time=optional_timestamp(now_ms + disk.full_in_ms if disk.HasField("full_in_ms") else None),
         fitting_max_age=optional_duration(_rounded_ms(disk.fitting_age_ms)),
         fitting_request_ids=optional_duration(_rounded_ms(disk.fitting_request_id_age_ms)),
+        fitting_audit_age=optional_duration(_rounded_ms(disk.fitting_audit_age_ms)),
     )
 
 
@@ -76,9 +80,18 @@ def _outlook(node: int, disk: DiskOutlook) -> str:
     return f"{growth} the disk of node {node} will be full in about {_about(disk.full_in_ms)}."
 
 
+def fitting_ages_ms(disk: DiskOutlook) -> dict[str, int]:
+    """Returns the retention settings to change, with their new values."""
+    ages_ms = {
+        "max_age": disk.fitting_age_ms,
+        "request_ids": disk.fitting_request_id_age_ms,
+        "audit_age": disk.fitting_audit_age_ms,
+    }
+    return {name: _rounded_ms(age_ms) for name, age_ms in ages_ms.items() if age_ms}
+
+
 def _remedy(disk: DiskOutlook) -> str:
-    ages_ms = {"max_age": disk.fitting_age_ms, "request_ids": disk.fitting_request_id_age_ms}
-    if settings := [f'`{name} = "{_about(age_ms)}"`' for name, age_ms in ages_ms.items() if age_ms]:
+    if settings := [f'`{name} = "{format_duration(age_ms)}"`' for name, age_ms in fitting_ages_ms(disk).items()]:
         return f"A retention of {listed(settings)} would fit. Set that under `[retention]`, or enlarge the disks."
     return _NO_FIT if disk.room_bytes else "Delete jobs, or enlarge the disks."
 

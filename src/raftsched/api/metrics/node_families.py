@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from prometheus_client.core import Metric
 
+from raftsched.api.health.storage import fitting_ages_ms
 from raftsched.api.metrics.families import counter, gauge, gauges, histograms
 from raftsched.node.vitals import Vitals
 from raftsched.store.environment import Store
@@ -81,12 +82,12 @@ def storage(vitals: Vitals) -> Iterator[Metric]:
         "The forecast time until the disk is down to its reserve. Absent if the state's growth ends before that.",
         own.full_in_ms / 1000 if own and own.HasField("full_in_ms") else None,
     )
-    ages_ms = {"max_age": own.fitting_age_ms, "request_ids": own.fitting_request_id_age_ms} if own else {}
+    ages_ms = fitting_ages_ms(own) if own else {}
     yield gauges(
         "fitting_retention_seconds",
         "The value of a retention setting that would fit on the disk. Absent unless a change would help.",
         ["setting"],
-        {(name,): age_ms / 1000 for name, age_ms in ages_ms.items() if age_ms},
+        {(name,): age_ms / 1000 for name, age_ms in ages_ms.items()},
     )
 
 

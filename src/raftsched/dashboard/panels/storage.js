@@ -2,6 +2,7 @@
 
 import { read } from "../api/readings.js";
 import { meter } from "../charts/meter.js";
+import { h } from "../lib/dom.js";
 import { size } from "../lib/format.js";
 import { duration, durationMs, moment, relative } from "../lib/time.js";
 import { card, NOTHING, notice, prose } from "../ui/layout.js";
@@ -14,7 +15,7 @@ export function storageCard() {
   return [
     card(
       "Storage",
-      prose(data.storage.summary),
+      h("span", {}, prose(data.storage.summary)),
       table(data.storage.disks, ({ node }) => node, [
         ["Disk", ({ node, disk_bytes }) => twoLines(`Node ${node}`, size(disk_bytes))],
         ["Used", (disk) => meter(`Disk of node ${disk.node}`, 1 - disk.room_bytes / disk.disk_bytes)],

@@ -58,7 +58,7 @@ class WorkerSlots(_message.Message):
     def __init__(self, most_free: _Optional[_Mapping[int, int]] = ..., prefetching: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class DiskOutlook(_message.Message):
-    __slots__ = ("disk_bytes", "state_bytes", "room_bytes", "bytes_per_day", "observed_ms", "full_in_ms", "fitting_age_ms", "fitting_request_id_age_ms", "is_urgent")
+    __slots__ = ("disk_bytes", "state_bytes", "room_bytes", "bytes_per_day", "observed_ms", "full_in_ms", "fitting_age_ms", "fitting_request_id_age_ms", "fitting_audit_age_ms", "is_urgent")
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
     STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +67,7 @@ class DiskOutlook(_message.Message):
     FULL_IN_MS_FIELD_NUMBER: _ClassVar[int]
     FITTING_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     FITTING_REQUEST_ID_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    FITTING_AUDIT_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     IS_URGENT_FIELD_NUMBER: _ClassVar[int]
     disk_bytes: int
     state_bytes: int
@@ -76,8 +77,9 @@ class DiskOutlook(_message.Message):
     full_in_ms: int
     fitting_age_ms: int
     fitting_request_id_age_ms: int
+    fitting_audit_age_ms: int
     is_urgent: bool
-    def __init__(self, disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., bytes_per_day: _Optional[int] = ..., observed_ms: _Optional[int] = ..., full_in_ms: _Optional[int] = ..., fitting_age_ms: _Optional[int] = ..., fitting_request_id_age_ms: _Optional[int] = ..., is_urgent: bool = ...) -> None: ...
+    def __init__(self, disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., bytes_per_day: _Optional[int] = ..., observed_ms: _Optional[int] = ..., full_in_ms: _Optional[int] = ..., fitting_age_ms: _Optional[int] = ..., fitting_request_id_age_ms: _Optional[int] = ..., fitting_audit_age_ms: _Optional[int] = ..., is_urgent: bool = ...) -> None: ...
 
 class BudgetStatus(_message.Message):
     __slots__ = ("budget_bytes", "is_unmet", "is_exhausted", "min_age_ms", "max_age_ms")
