@@ -6,8 +6,8 @@ The node keeps its rows, its vote, and the log entries that it has not applied y
 import os
 import shutil
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
 
 import lmdb
 
@@ -23,7 +23,8 @@ from raftsched.store.meta.meta_rows import StateRow
 _NOT_CAUGHT_UP = "the node does not have the cluster's data yet, so files that `repair` set aside may still be needed"
 
 
-class Erased(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Erased:
     """What had left the state by the entry `index`, of the time `now_ms`, is erased. `removed` names directories."""
 
     index: int

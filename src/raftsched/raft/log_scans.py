@@ -18,7 +18,7 @@ CHECK_SLICE_ENTRIES = 256
 
 def last_index(txn: Any, entries: Any, base_index: int) -> int:
     """Returns the index of the last entry, and checks that the table has as many entries as follow the base."""
-    cursor, last = txn.cursor(entries), base_index + txn.stat(entries)["entries"]
+    cursor, last = txn.cursor(entries), base_index + int(txn.stat(entries)["entries"])
     ends = [records.index_of(cursor.key()) for move in (cursor.first, cursor.last) if move()]
     if ends == ([base_index + 1, last] if last > base_index else []):
         return last
