@@ -101,7 +101,7 @@ func TestALaterRunCallsTheClusterOnlyToReadItsJournal(t *testing.T) {
 			return nil
 		}
 		isLast = true
-		return Snooze(0)
+		return RetryAfter(errors.New("again"), 0)
 	}).succeedsWith("card", "remind")
 }
 
@@ -160,7 +160,7 @@ func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
 	f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
 		text, _ := RunStep(ctx, f.Execution, "large", func() (string, error) {
 			f.effects = append(f.effects, "large")
-			return strings.Repeat("a", maxResultBytes), nil
+			return strings.Repeat("a", maxSmallResultBytes), nil
 		})
 		equal(t, text, "")
 		return nil

@@ -37,7 +37,7 @@ def test_a_signal_is_late_unless_a_later_wait_gets_it(cluster: LocalCluster, act
 
 
 def test_a_handler_that_snoozes_after_a_reminder_is_told_to_wait_again(cluster: LocalCluster) -> None:
-    run(cluster, "poll, step remind, snooze")
+    run(cluster, "poll, step remind, snooze", lenient)
     cli.text("job", "signal", "1", "paid")
     assert "A snooze does not repeat that wait" in cli.text("why", "1")
 

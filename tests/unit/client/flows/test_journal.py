@@ -3,12 +3,12 @@
 import pytest
 
 from raftsched.client.flows.failures import Failures
-from raftsched.client.flows.journal import PATCH, STEP, Identity, Journal
+from raftsched.client.flows.journal import PATCH, STEP, WAIT, Identity, Journal
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_FAILED, JournalEntry
 
 
 def journal_of(words: str) -> Journal:
-    """Each word is a name with flags: ! failed, h handled, | concurrent, + a patch instead of a step."""
+    """Each word is a name with flags: ! failed, h handled, | concurrent, ^ nested, + a patch instead of a step."""
     return Journal(
         [
             JournalEntry(
@@ -17,6 +17,7 @@ def journal_of(words: str) -> Journal:
                 outcome=JOURNAL_OUTCOME_FAILED if "!" in flags else JOURNAL_OUTCOME_DONE,
                 handled="h" in flags,
                 concurrent="|" in flags,
+                nested="^" in flags,
             )
             for name, *flags in words.split()
         ]
@@ -35,7 +36,8 @@ def journal_of(words: str) -> Journal:
         ("a b!", "a", None, "b"),
         ("a b!", "az", None, None),
         ("a p+", "a", None, None),
-        ("a b| c|", "ab", None, None),
+        ("a b| c|^", "ab", None, None),
+        ("a b| c|", "ab", None, "c"),
         ("a| b c|", "ab", None, "c"),
     ],
 )
@@ -71,13 +73,13 @@ def test_the_unhandled_failures(raised: str, strict: object, lenient: object) ->
     errors["other"].__context__ = errors["step"]
     for is_strict, expected in ((True, strict), (False, lenient)):
         failures = Failures(is_strict=is_strict)
-        failures.add_step(errors["step"], "early", is_concurrent=False, is_remembered=False)
-        failures.add_timeout(errors["timeout"])
+        failures.add_step(errors["step"], Identity(STEP, "early"), is_concurrent=False, is_remembered=False)
+        failures.add_timeout(errors["timeout"], Identity(WAIT), is_remembered=False)
         failures.add_wait([1, 3])
         failures.add_child(errors["earlier child"], 1)
         failures.calls += 1
         failures.add_wait([2])
-        failures.add_step(beside, "beside", is_concurrent=True, is_remembered=False)
+        failures.add_step(beside, Identity(STEP, "beside"), is_concurrent=True, is_remembered=False)
         failures.add_child(errors["latest child"], 2)
         failures.noticed |= {1, 2}
         assert failures.unhandled(errors[raised]) == expected
