@@ -117,6 +117,7 @@ SPLIT_PROFILES = 4  # A profile is stored as three ids, and can be interned ahea
 STEP_SUCCESSORS = 4  # Every replaced workflow step is linked to its successor, for as long as that exists.
 TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
 
+BATCHED_DELETES = 5  # A bulk delete removes the executions of many jobs at once.
 BORROWED_PLACES = 5  # A parent can exceed a concurrency limit under which its own descendant runs.
 CREATE_MANY = 5  # The single creates of a round share one command.
 JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.

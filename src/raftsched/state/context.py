@@ -37,7 +37,6 @@ from raftsched.store.arrays import Ints
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
-from raftsched.store.files.prefetch import Prefetcher
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
@@ -60,7 +59,7 @@ class ApplyContext:
         self.job_metrics = job_metrics or JobMetrics()
         self.node_id = node_id
         self.writer = Writer(store)
-        self.prefetcher = Prefetcher(store.path / "data.mdb")
+        self.prefetcher = self.writer.prefetcher
         self.tables = store.tables
         value = self.writer.get(self.tables.meta, meta_keys.META_STATE)
         # The id counters, the totals, and the applied index with its digest. Machine.commit stores this row.

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 import lmdb
 
 from raftsched.store import keys
+from raftsched.store.files import large_values
 
 
 def seek_back(cursor: lmdb.Cursor[bytes], key: bytes) -> bool:
@@ -23,6 +24,22 @@ def rows_beyond(cursor: lmdb.Cursor[bytes], key: bytes, *, backwards: bool = Fal
         found = cursor.prev() if cursor.set_range(key) else cursor.last()
         return cursor.iterprev() if found else iter(())
     return cursor.iternext() if cursor.set_range(key + b"\0") else iter(())
+
+
+def keys_with_prefix(cursor: lmdb.Cursor[bytes], prefix: bytes, start: bytes = b"") -> Iterator[bytes]:
+    """Yields the keys with this prefix, from the key `start` on, with the cursor at each. It reads no value."""
+    if cursor.set_range(start or prefix):
+        for key in cursor.iternext(values=False):
+            if not key.startswith(prefix):
+                return
+            yield key
+
+
+def heads_with_prefix(
+    cursor: lmdb.Cursor[bytes], prefix: bytes, head_bytes: int, start: bytes = b""
+) -> Iterator[tuple[bytes, bytes]]:
+    """Like `keys_with_prefix`, with the first `head_bytes` of each value."""
+    return ((key, large_values.of(cursor).part(0, head_bytes)) for key in keys_with_prefix(cursor, prefix, start))
 
 
 def end_keys(cursor: lmdb.Cursor[bytes], prefix: bytes) -> list[bytes]:

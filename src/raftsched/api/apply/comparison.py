@@ -27,7 +27,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.commands.update import check_payloads_kept
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import JobRecord, get_whole_job
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import rows
 from raftsched.v1 import apply_pb2, job_pb2
@@ -96,7 +96,11 @@ class Comparison:
     request resolves to the stored time, so that it does not move.
     """
 
-    def __init__(self, stored: JobRecord, job: job_pb2.Job, before: command_pb2.AskedTimes | None, now_ms: int) -> None:
+    def __init__(
+        self, record: JobRecord, job: job_pb2.Job, before: command_pb2.AskedTimes | None, ctx: PlanContext
+    ) -> None:
+        stored, now_ms = get_whole_job(ctx.view, record.id), ctx.now_ms
+        assert stored is not None
         refuse_output_fields(job)
         refuse_key(job)
         self._stored, self._now_ms = stored, now_ms
@@ -189,7 +193,7 @@ class Comparison:
             # Unfinished executions keep the old payload, so each needs a copy, and an update that needs too many copies
             # is rejected. The state machine checks this too, but by then other resources of the request would already
             # have changed.
-            check_payloads_kept(stored.id, self._count_payload_users(ctx))
+            check_payloads_kept(stored.id, self._count_payload_users(ctx), self._stored.row.payload_bytes)
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
 
     def _count_payload_users(self, ctx: PlanContext) -> int:

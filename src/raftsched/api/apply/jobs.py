@@ -93,7 +93,7 @@ def rule_text(rule: int) -> str:
 def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanContext) -> None:
     """Fills in the plan for a job that exists: no change, an update in place, or a replacement."""
     job = upstreams.job
-    compared = Comparison(stored, job, plan.times_before(0), ctx.now_ms)
+    compared = Comparison(stored, job, plan.times_before(0), ctx)
     plan.result.paused = stored.row.state in rows.PAUSED_STATES or bool(stored.completed_paused_ms)
     plan.writes = not recurs(job) and not plan.declared.version
     old = _edges(id_columns.unpack_ids(stored.wait.upstreams), stored.wait.rule, {}) if stored.wait else {}

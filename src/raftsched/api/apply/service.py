@@ -16,11 +16,11 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.messages import listed_job
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.queries.jobs import get_job
+from raftsched.state.queries.jobs import get_listed_job
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
 
 # The number of requests that may be planned concurrently. With two, one large request does not block small ones.
@@ -60,8 +60,8 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         result = await self._ensure(request, "job", request.job.namespace, context)
         await self._gate.wait_readable(job_pb2.ReadOptions(), context)
         with self._gate.core.store.read() as view:
-            record = get_job(view, result.id)
-        job = job_message(record) if record is not None else None
+            record = get_listed_job(view, result.id)
+        job = listed_job(record) if record is not None else None
         return apply_pb2.EnsureJobResponse(result=result, job=job, index=self._gate.response_index)
 
     async def EnsureWorkflow(

@@ -141,7 +141,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: Pl
             old, _immutable_fields(node.rule, node.job.namespace, node.job.name, recurs(node.job)), prefix
         )
         with within(f"nodes[{number}].job"):
-            compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ctx.now_ms)
+            compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ctx)
             has_ended |= compared[number].ends_schedule(ctx)
             settings += [
                 apply_pb2.FieldDifference(field=prefix + one.field, before=one.before, after=one.after)
@@ -176,7 +176,7 @@ def _lost_ticks(
     if not notice or root is None or number is None:
         return []
     with within(f"nodes[{number}].job"):
-        compared = Comparison(root, nodes[number].job, plan.times_before(root.id - plan.declared.id), ctx.now_ms)
+        compared = Comparison(root, nodes[number].job, plan.times_before(root.id - plan.declared.id), ctx)
     return notice if compared.changes_schedule else []
 
 
@@ -194,9 +194,7 @@ def _with_kept_times(
     for number, node in enumerate(kept):
         if recurs(node.job) and root is not None:
             with within(f"nodes[{number}].job"):
-                node.job.CopyFrom(
-                    Comparison(root, node.job, plan.times_before(root.id - plan.declared.id), ctx.now_ms).job
-                )
+                node.job.CopyFrom(Comparison(root, node.job, plan.times_before(root.id - plan.declared.id), ctx).job)
         elif not recurs(node.job) and number in compared:
             node.job.CopyFrom(compared[number].job)
     return kept

@@ -21,7 +21,7 @@ from raftsched.api.audit.changes import (
 from raftsched.api.jobs.messages import timestamp
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.durations import format_duration
-from raftsched.state.queries.jobs import get_job
+from raftsched.state.queries.jobs import get_whole_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.jobs import job_table, profile_rows
@@ -64,7 +64,7 @@ def _create(create: command_pb2.CreateJobs, _store: Store) -> AuditRecord:
 
 def _update(update: command_pb2.UpdateJob, store: Store) -> AuditRecord:
     with store.read() as view:
-        stored = get_job(view, update.job)
+        stored = get_whole_job(view, update.job)
     return AuditRecord(changes=job_differences(stored, update) if stored is not None else ())
 
 

@@ -18,7 +18,7 @@ from raftsched.api.jobs.messages import comparable_message
 from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import WholeJob
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord
 
 TEXT_MAX_LENGTH = 500
@@ -48,7 +48,7 @@ def differences(before: Message, after: Message, *without: str) -> list[AuditCha
     ]
 
 
-def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[AuditChange]:
+def job_differences(stored: WholeJob, update: command_pb2.UpdateJob) -> list[AuditChange]:
     """Returns the settings that an update changes, compared with `stored`.
 
     The update carries the etag of `stored`, and is rejected if the job has changed since. So the "before" values in a

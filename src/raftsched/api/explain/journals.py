@@ -5,9 +5,12 @@ from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
-from raftsched.store import keys, rows
+from raftsched.store import keys
 from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals
+from raftsched.store.executions.replays import keeps_payload
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import payloads
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JOURNAL_OUTCOME_TIMED_OUT
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -76,10 +79,12 @@ def flow_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) 
 
 def _has_new_payload(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal) -> bool:
     """Whether a replay would get another payload than the journal was made for. A trigger's payload is kept."""
-    if record.row.flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD:
+    (execution_row,) = ExecutionReader(ctx.view).get_all([keys.pack_id(record.id)])
+    if keeps_payload(level_of(ctx.view), execution_row):
         return False
-    payload = ctx.view.get(ctx.view.tables.payloads, keys.pack_id(record.row.job))
-    return journal.payload_digest != keys.digest_key((payload or b"",))
+    table, key = ctx.view.tables.payloads, keys.pack_id(record.row.job)
+    digest = payloads.stored_digest(ctx.view, table, key) or keys.digest_key((ctx.view.get(table, key) or b"",))
+    return journal.payload_digest != digest
 
 
 def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: StoredJournal | None) -> tuple[str, str]:

@@ -25,6 +25,7 @@ from raftsched.api.jobs.messages import fill_job, job_message
 from raftsched.api.jobs.names import resolve_upstreams
 from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (
@@ -34,7 +35,7 @@ from raftsched.model.errors import (
     NodeTooOld,
     RaftschedError,
 )
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import ListedJob, get_whole_job
 from raftsched.state.results import JobsCreated, KeyConflict, Rejected, Result
 from raftsched.v1 import job_pb2
 
@@ -53,7 +54,8 @@ class Creator:
         self._gate = gate
         self._core = gate.core
         self._wall_ms = wall_ms
-        self._admission = Admission()
+        # Calls with a bulky job have their own admission control, or they would keep small ones waiting.
+        self._admission, self._bulky_admission = Admission(), Admission()
         self._batches = SendBatches(gate, wall_ms)
 
     async def create_all(self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext) -> JobsCreated:
@@ -80,16 +82,18 @@ class Creator:
             size_bytes += job.ByteSize()
             has_keys |= bool(job.key)
             are_one_offs &= job.WhichOneof("schedule") in _ONE_OFF
+        has_bulky = size_bytes > BULKY_BYTES and any(job.ByteSize() > BULKY_BYTES for job in jobs)
         cost = len(sends) + size_bytes // BYTES_PER_COST
-        await self._admission.enter(jobs[0].namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
+        admission = self._bulky_admission if has_bulky else self._admission
+        await admission.enter(jobs[0].namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
         try:
             queues = await self._key_queues(jobs, context) if has_keys else ()
-            if are_one_offs and not self._gate.may_refuse():
+            if are_one_offs and not has_bulky and not self._gate.may_refuse():
                 applied = await self._batches.submit(sends, queues, context)
             else:
                 applied = await self._submit_each(sends, queues, context)
         finally:
-            self._admission.leave(cost)
+            admission.leave(cost)
         errors = {}
         for at, send in enumerate(sends):
             if at and not at % _YIELD_EVERY:
@@ -111,7 +115,8 @@ class Creator:
                 converted[at] = refusal
                 del commands[at]
         read = partial(read_created, id_only=all(send.id_only for send in sends))
-        applied = iter(await self._gate.submit_many([*commands.values()], read, context))
+        parts = _in_order([*commands.values()])
+        applied = iter([one for part in parts for one in await self._gate.submit_many(part, read, context)])
         return [(Rejected(one), None) if isinstance(one, RaftschedError) else next(applied) for one in converted]
 
     async def _convert_send(self, send: Send, queues: Sequence[str], context: RpcContext) -> command_pb2.Command:
@@ -143,7 +148,7 @@ class Creator:
         self,
         send: Send,
         result: Result,
-        job: JobRecord | None,
+        job: ListedJob | None,
         response: job_pb2.CreateJobResponse,
         context: RpcContext,
     ) -> RaftschedError | None:
@@ -223,12 +228,23 @@ class Creator:
         """
         with self._core.store.read() as view:
             for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
-                stored = get_job(view, job_id)
+                stored = get_whole_job(view, job_id)
                 # A job that has been removed cannot be compared.
                 names = job_difference(job_message(stored), job) if stored is not None else ()
                 if names:
                     return number, names
         return None
+
+
+def _in_order(commands: Sequence[command_pb2.Command]) -> list[list[command_pb2.Command]]:
+    """Splits the commands after each one that has a job key and may be bulky, since later ones could overtake it."""
+    parts: list[list[command_pb2.Command]] = [[]]
+    for command in commands:
+        parts[-1].append(command)
+        # The margin is for the fields that are added on the way to the log.
+        if command.create_jobs.HasField("job_keys") and command.ByteSize() > BULKY_BYTES // 2:
+            parts.append([])
+    return [*filter(None, parts)]
 
 
 def _restrict_keys(command: command_pb2.Command, queues: Sequence[str]) -> None:

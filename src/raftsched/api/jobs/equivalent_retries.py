@@ -12,7 +12,7 @@ from raftsched.api.jobs import delays
 from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.messages import job_message
 from raftsched.model import levels, limits
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import WholeJob, get_whole_job
 from raftsched.store import keys
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs.declarations import workflow_size
@@ -32,7 +32,7 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
     # several retries earlier. So the stored times may be off by up to a minute.
     slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
-        record = get_job(view, job_id)
+        record = get_whole_job(view, job_id)
         if record is None or record.workflow != workflow or not _describes(job, record, slack_ms):
             return False
     return True
@@ -62,7 +62,7 @@ def _is_of_level_1(view: View, job_id: int) -> bool:
     return level_of(view) < levels.DELAYS or job_id <= last_id
 
 
-def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
+def _describes(job: job_pb2.Job, record: WholeJob, slack_ms: int) -> bool:
     if job.key or record.key:
         # A job with a key does not show what one create asked for, so only an identical request counts as a retry.
         return False
@@ -92,7 +92,7 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     return True
 
 
-def _may_be_first_tick(start_ms: int, record: JobRecord) -> bool:
+def _may_be_first_tick(start_ms: int, record: WholeJob) -> bool:
     """Whether `start_ms` can be the interval job's first tick, which the first response returned as `next_run_time`.
 
     The start itself is not stored.

@@ -11,7 +11,7 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.messages import job_message, timestamp
+from raftsched.api.jobs.messages import job_message, listed_job, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.new_schedules import future_or_now_ms
 from raftsched.api.jobs.update import update_command
@@ -21,7 +21,7 @@ from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, levels, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import AnyJob, get_job, get_listed_job, get_whole_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.environment import View
@@ -62,15 +62,15 @@ class JobLifecycle:
             # node.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
-                record = require_job(get_job(view, request.job.id), job_id=str(request.job.id))
+                record = require_job(get_whole_job(view, request.job.id), job_id=str(request.job.id))
                 stored = job_message(record)
                 is_repeated = request_once is not None and was_applied(view, request_once)
             if is_repeated:
-                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
+                return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
             if update is None and request_once is None:
                 # The job already matches the request. This also covers a retry without a request id.
-                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.response_index)
+                return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
             if update is None:
                 # Nothing changes, but submit an empty update to record the request id. Otherwise a delayed duplicate of
                 # this request could undo later changes.
@@ -154,14 +154,14 @@ class JobLifecycle:
     async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
         """Submits a command, and returns the job as it is right after that command."""
         try:
-            _, record = await self._gate.submit_and_read(command, lambda view, _: get_job(view, job_id), context)
+            _, record = await self._gate.submit_and_read(command, lambda view, _: get_listed_job(view, job_id), context)
         except RaftschedError as error:
             error.field = single_job_field(error.field)
             raise
-        return job_message(require_job(record, job_id=str(job_id)))
+        return listed_job(require_job(record, job_id=str(job_id)))
 
 
-def require_job(record: JobRecord | None, **key: str) -> JobRecord:
+def require_job(record: AnyJob | None, **key: str) -> AnyJob:
     """Returns `record`. If it is None, raises JobNotFound with `key` as the error's metadata."""
     if record is None:
         raise JobNotFound(**key)

@@ -4,12 +4,12 @@ A page may hold few or no jobs although more follow, because the search of one p
 """
 
 from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.jobs.messages import job_message, run_message
+from raftsched.api.jobs.messages import listed_job, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.jobs import job_record
+from raftsched.state.queries.jobs import listed_record
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import jobs
 from raftsched.store.environment import Store, View
@@ -93,8 +93,8 @@ class JobListing:
         if job_id in self._listed:
             return None
         self._listed.add(job_id)
-        record = job_record(view, job_id, job_row)
-        job = job_message(record)
+        record = listed_record(view, job_id, job_row)
+        job = listed_job(record)
         if self._request.recent_runs:
             job.recent_runs.extend(map(run_message, recent_runs(view, record, self._request.recent_runs)))
         return job

@@ -13,10 +13,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api.jobs.setting_table import read_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule_words import expression_words
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import JobRecord, ListedJob, WholeJob
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.queries.search.progress import Found
 from raftsched.state.queries.workflows import NodeRecord
@@ -89,18 +90,40 @@ def _settings(serialized_profile: bytes) -> bytes:
     return job.SerializeToString()
 
 
-def job_message(record: JobRecord) -> job_pb2.Job:
+def job_message(record: WholeJob) -> job_pb2.Job:
     """Returns the full Job, including output-only fields. Settings that the caller omitted show their defaults."""
+    job = listed_job(record)
+    job.payload, job.omitted_payload_bytes = record.payload, 0
+    return job
+
+
+def listed_job(record: ListedJob) -> job_pb2.Job:
+    """Returns the Job without a large payload, as all responses but GetJob's have it. Any client can receive that."""
     fill_job(job := job_pb2.Job(), record)
     return job
 
 
-def fill_job(job: job_pb2.Job, record: JobRecord) -> None:
-    """Like `job_message`, into an empty message. That saves copying it into a response."""
+def fill_job(job: job_pb2.Job, record: ListedJob) -> None:
+    """Like `listed_job`, into an empty message. That saves copying it into a response."""
+    _fill_without_payload(job, record)
+    job.etag = record.etag
+    if record.row.payload_bytes > SMALL_PAYLOAD_MAX_BYTES:
+        job.omitted_payload_bytes = record.row.payload_bytes
+    else:
+        job.payload = record.small_payload
+
+
+def job_without_payload(record: JobRecord) -> job_pb2.Job:
+    """Like `job_message`, without the payload and the etag."""
+    _fill_without_payload(job := job_pb2.Job(), record)
+    return job
+
+
+def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
     row, profile, schedule = record.row, record.profile, record.schedule
     job.MergeFromString(_settings(profile_rows.split(profile.SerializeToString())[0]))
     job.tenant, job.concurrency_key = profile.tenant, profile.concurrency_key
-    job.id, job.payload, job.etag, job.pause_note = record.id, record.payload, record.etag, record.pause_note
+    job.id, job.pause_note = record.id, record.pause_note
     job.state = cast("job_pb2.JobState", record.state)
     job.last_execution_id, job.workflow_id = row.last_execution, record.workflow
     _set_time(job.create_time, row.created_ms)
@@ -140,7 +163,7 @@ def counts_message(counts: families.Counts) -> job_pb2.ChildCounts:
     return job_pb2.ChildCounts(**counts._asdict())
 
 
-def comparable_message(record: JobRecord) -> job_pb2.Job:
+def comparable_message(record: WholeJob) -> job_pb2.Job:
     """Returns the Job without the fields that are derived from its schedule, for comparing two versions of a job."""
     job = job_message(record)
     job.ClearField("next_run_time")
@@ -172,7 +195,7 @@ def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
 def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
     node = workflow_pb2.WorkflowNode(name=record.name, depends_on=record.depends_on)
     if record.job is not None:
-        node.job.CopyFrom(job_message(record.job))
+        node.job.CopyFrom(listed_job(record.job))
         node.rule = node.job.dependencies.rule
     return node
 

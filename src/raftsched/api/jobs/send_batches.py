@@ -22,7 +22,7 @@ from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown, RaftschedError
-from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created, get_one_offs_as_created
+from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, get_one_offs_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -31,7 +31,7 @@ from raftsched.v1 import audit_pb2, job_pb2
 _TIMEOUT_RESOLUTION_S = 0.02
 
 # A send's result, and its job as `read_created` returns it.
-Applied = tuple[Result, JobRecord | None]
+Applied = tuple[Result, ListedJob | None]
 
 
 class Send(NamedTuple):
@@ -177,11 +177,11 @@ def _read_each(command: command_pb2.Command, id_only: Sequence[bool], view: View
     ]
 
 
-def read_created(view: View, result: Result, *, id_only: bool = False) -> JobRecord | None:
+def read_created(view: View, result: Result, *, id_only: bool = False) -> ListedJob | None:
     """Returns the job that a one-job command, or an earlier one with its request id, created or was merged into.
 
     With `id_only`, only the job of a retry is read, since a retry fails if its job has been removed.
     """
     if not isinstance(result, JobsCreated) or (id_only and not result.existed):
         return None
-    return (get_job if result.existed or any(result.merged) else get_job_as_created)(view, result.job_ids[0])
+    return (get_listed_job if result.existed or any(result.merged) else get_job_as_created)(view, result.job_ids[0])

@@ -26,7 +26,7 @@ from raftsched.api.jobs.creator import Creator
 from raftsched.api.jobs.job_keys import cancel_command
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job
 from raftsched.api.jobs.listing import JobListing
-from raftsched.api.jobs.messages import counts_message, job_message
+from raftsched.api.jobs.messages import counts_message, job_message, listed_job
 from raftsched.api.jobs.names import checked_name, id_of, resolve_job
 from raftsched.api.jobs.send_batches import Send
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
@@ -41,7 +41,7 @@ from raftsched.model.errors import (
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.children import counts_of
-from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
+from raftsched.state.queries.jobs import DEFAULT_NAME, ListedJob, WholeJob, get_listed_job, get_whole_job
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.state.queries.wait_reasons import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCancelled
@@ -177,7 +177,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             naming=naming,
         )
         job = await self._cancelling.run(self._cancel(cancel, context))
-        return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.response_index)
+        return job_pb2.CancelJobResponse(job=listed_job(job), index=self._gate.response_index)
 
     async def CancelJobsByKey(
         self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
@@ -189,7 +189,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         assert isinstance(cancelled, JobsCancelled)
         return job_pb2.CancelJobsByKeyResponse(job_ids=cancelled.job_ids, index=self._gate.response_index)
 
-    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
+    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ListedJob:
         """Cancels a job, and returns it afterwards. Raises JobRunning if a handler may have started.
 
         For each leased execution, this asks the worker to drop it without running it, and then submits the command
@@ -199,7 +199,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         leases: Counter[int] = Counter()
         while True:
             result, job = await self._gate.submit_and_read(
-                command, lambda view, _: get_job(view, job_id), context, at_least_s=DROP_TIMEOUT_S
+                command, lambda view, _: get_listed_job(view, job_id), context, at_least_s=DROP_TIMEOUT_S
             )
             if not isinstance(result, CancelNeedsWorker):
                 return require_job(job, job_id=str(job_id))
@@ -234,10 +234,10 @@ def _refuse(
     outcome.error.CopyFrom(outcome_error(error))
 
 
-def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
+def _look_up(view: View, request: job_pb2.GetJobRequest) -> WholeJob:
     if request.HasField("created_by"):
         namespace, request_id = request.created_by.namespace or DEFAULT_NAME, request.created_by.request_id
         first = idempotency_keys.first_job(view, namespace, request_id)
-        return require_job(get_job(view, first) if first else None, request_id=request_id)
+        return require_job(get_whole_job(view, first) if first else None, request_id=request_id)
     job_id = request.id or id_of(view, request.name.namespace, request.name.name)
-    return require_job(get_job(view, job_id), job_id=str(job_id))
+    return require_job(get_whole_job(view, job_id), job_id=str(job_id))

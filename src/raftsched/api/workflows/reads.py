@@ -9,7 +9,7 @@ from itertools import islice
 from typing import cast
 
 from raftsched.api.calls import validate
-from raftsched.api.jobs.messages import execution_message, job_message, optional_timestamp, timestamp
+from raftsched.api.jobs.messages import execution_message, job_without_payload, optional_timestamp, timestamp
 from raftsched.api.search.name_history import page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model import levels, limits
@@ -157,7 +157,7 @@ def workflow_message(graph: Graph, newest: list[Run] | None = None) -> workflow_
 def _job(view: View, job: int) -> job_pb2.Job:
     record = get_job(view, job)
     assert record is not None
-    return job_message(record)
+    return job_without_payload(record)
 
 
 def _state(graph: Graph, last: Run | None) -> workflow_pb2.WorkflowState:

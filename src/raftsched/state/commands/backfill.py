@@ -66,7 +66,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     _write_ticks(context, number, ticks_ms)
     context.writer.put(context.tables.backfills, of_job(packed_job, number), b"")
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number), b"")
-    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, packed_job, keys.MAX_ID)}
+    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, packed_job)}
     backfill = replace(backfill, passed_over=exclude_ticks(context, number, waiting))
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:

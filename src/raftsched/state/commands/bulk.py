@@ -18,10 +18,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels, limits
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, scan_length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
+from raftsched.state.commands import delete
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
-from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
@@ -105,20 +105,22 @@ def apply_bulk_slice(context: ApplyContext, command: command_pb2.BulkSlice) -> D
     changed: list[int] = []
     ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.SUPPRESSION, stored.suppressed_workflow
     namespaces: set[str] = set()
-    for count, item in enumerate(command.items):
-        if budget.is_spent or count == SLICE_ITEMS:
-            break
-        if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
-            stored.passed = rank
-            if ends_jobs:
-                workflow = workflows.workflow_of(context, keys.pack_id(item))
-            # The audit trail needs the job's namespace. It is read before the change, which may delete the job.
-            reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
-            if _change(context, action, status, item):
-                changed.append(item)
-                namespaces |= reached
-    else:
-        stored.passed = max(stored.passed, command.passed_after)
+    deleted = command.items[:SLICE_ITEMS] if action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS else []
+    with delete.batch(context, deleted) as deferred:
+        for count, item in enumerate(command.items):
+            if budget.is_spent or count == SLICE_ITEMS:
+                break
+            if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
+                stored.passed = rank
+                if ends_jobs:
+                    workflow = workflows.workflow_of(context, keys.pack_id(item))
+                # The audit trail needs the job's namespace. It is read before the change, which may delete the job.
+                reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
+                if _change(context, action, status, item, deferred):
+                    changed.append(item)
+                    namespaces |= reached
+        else:
+            stored.passed = max(stored.passed, command.passed_after)
     _suppress_workflow(
         context, stored, workflow if workflow and stored.passed < bulk_actions.rank(action, workflow) else 0
     )
@@ -215,11 +217,20 @@ def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkActi
     stored.suppressed_workflow = workflow
 
 
-def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2.BulkAction, item: int) -> bool:
+def _change(
+    context: ApplyContext,
+    action: bulk_pb2.BulkAction,
+    status: bulk_pb2.BulkAction,
+    item: int,
+    deferred: delete.Deferred = None,
+) -> bool:
     """Applies the action to one item, and returns whether the item changed. Records a rejection in `status`."""
     written = context.writer.written_rows
     try:
-        _ACTIONS[action.kind](context, action, item)
+        if action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS:
+            delete.apply_delete_job(context, command_pb2.DeleteJob(job=item), deferred)
+        else:
+            _ACTIONS[action.kind](context, action, item)
     except _NO_LONGER_MATCHES:
         return False
     except _REFUSED as error:
@@ -268,10 +279,6 @@ def _cancel_job(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -
         raise errors.JobRunning()
 
 
-def _delete(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:
-    apply_delete_job(context, command_pb2.DeleteJob(job=job))
-
-
 _ACTIONS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: _replay,
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: _discard,
@@ -279,7 +286,6 @@ _ACTIONS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = 
     bulk_pb2.BULK_KIND_PAUSE_JOBS: _pause,
     bulk_pb2.BULK_KIND_RESUME_JOBS: _resume,
     bulk_pb2.BULK_KIND_CANCEL_JOBS: _cancel_job,
-    bulk_pb2.BULK_KIND_DELETE_JOBS: _delete,
 }
 
 
@@ -288,7 +294,7 @@ def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAct
         asked = bulk_pb2.BulkAction.FromString(command.action)
     except DecodeError:
         raise InvalidField("is not a serialized BulkAction message", field="action") from None
-    if asked.kind not in _ACTIONS:
+    if asked.kind not in (*_ACTIONS, bulk_pb2.BULK_KIND_DELETE_JOBS):
         raise InvalidField(
             "must be a value of BulkKind that names an action, such as CANCEL_EXECUTIONS", field="action.kind"
         )

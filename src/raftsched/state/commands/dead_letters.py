@@ -4,10 +4,12 @@ A replay starts a new execution and records its id in the dead letter's row. A d
 the execution stays in the state DEAD_LETTER, but leaves the index of dead letters that await an operator.
 """
 
+from collections.abc import Iterable
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
-from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
+from raftsched.model.limits import REPLAY_MAX_EXECUTIONS, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.job_keys import cancel_now
 from raftsched.state.context import ApplyContext, check_column
@@ -22,10 +24,12 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families, superseded, trees
-from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.executions.replays import keeps_payload
+from raftsched.store.jobs import job_table, key_rows, payloads
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
-_MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
+# The most bytes of large payloads that one command copies.
+_COPIED_MAX_BYTES = 32 << 20
 
 
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
@@ -40,6 +44,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     )
     for position, execution_key in enumerate(asked):
         _check(context, position, execution_key, found, job_rows)
+    _check_copies(context, found.values())
     outdated = _outdated_replays(context, asked, found)
     replays: dict[bytes, int] = {}
     for execution_key in dict.fromkeys(asked):
@@ -130,6 +135,20 @@ def _check(
         raise IllegalTransition(problem, field=field, job=str(job), execution=execution)
 
 
+def _check_copies(context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
+    """A replay is atomic, so it cannot stop when its budget is spent."""
+    copied = (
+        row for row in execution_rows if keeps_payload(context.level, row) and not any(row[rows.EXECUTION_REPLAYED_AS])
+    )
+    sizes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in copied)
+    if sum(size for size in sizes if size > SMALL_PAYLOAD_MAX_BYTES) > _COPIED_MAX_BYTES:
+        raise InvalidField(
+            f"were triggered with over {_COPIED_MAX_BYTES >> 20} MiB of payloads; replay fewer, or use a bulk action",
+            field="execution_ids",
+            limit=str(_COPIED_MAX_BYTES),
+        )
+
+
 def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[bytes, bytes]) -> list[bytes]:
     """Returns the jobs that lose their keys' waiting places to the new replays. Raises IllegalTransition."""
     taken: dict[bytes, bytes] = {}
@@ -163,7 +182,7 @@ def _start_replay(
     """Starts the replay of one dead letter, and returns the new execution's id. Updates the job's row in `job_rows`."""
     writer, tables = context.writer, context.tables
     packed_job = execution_row[rows.EXECUTION_JOB]
-    has_own = _keeps_payload(context, execution_row)
+    has_own = keeps_payload(context.level, execution_row)
     present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     started = overlap.start(
@@ -173,7 +192,7 @@ def _start_replay(
         old.scheduled_for_ms,
         cause,
         profile=keys.pack_small_id(present.id),
-        payload=writer.get(tables.execution_payloads, execution_key) if has_own else None,
+        payload=payloads.read_counted(writer, tables.execution_payloads, execution_key) if has_own else None,
         ignore_overlap=True,
     )
     new_key, job_rows[packed_job] = started.execution_key, started.job_row
@@ -181,21 +200,6 @@ def _start_replay(
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     places.on_replayed(context, packed_job)
     return keys.unpack_id(new_key)
-
-
-def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
-    """Whether the replay uses a payload that is stored with the dead letter, rather than the job's current payload.
-
-    From level 3 on, it does so only if that payload was given in a trigger, a manual run of the job.
-    """
-    flags = execution_row[rows.EXECUTION_CAUSE]
-    if context.level < levels.OWN_PAYLOAD_TYPES:
-        return bool(flags & rows.OWN_PAYLOAD)
-    # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
-    # flag OLD_PAYLOAD identifies such a copy, but levels 1 and 2 did not set it. Their rows are recognised by the cause
-    # instead: only a trigger, or a replay of one, can have a trigger's payload.
-    may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
-    return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 
 
 def _resolve(

@@ -62,6 +62,7 @@ class _Changes:
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if steps.SEPARATOR in command.key and (claimed := steps.claim(context, command, found)):
             return claimed
+        steps.refuse_step_call(context, command)
         if (
             found
             and _is_in_force(context, found)
@@ -77,13 +78,14 @@ class _Changes:
 
     def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
         result = command.result
-        if len(result) > limits.RESULT_MAX_BYTES:
-            raise InvalidField(f"is larger than {limits.RESULT_MAX_BYTES} bytes", field="result")
+        if len(result) > limits.SMALL_RESULT_MAX_BYTES:
+            raise InvalidField(f"is larger than {limits.SMALL_RESULT_MAX_BYTES} bytes", field="result")
         if steps.SEPARATOR in command.key and steps.complete(self._context, command):
             return _DONE
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)
+        steps.refuse_step_call(self._context, command)
         if not found.completed:
             expiry_ms = self._context.now_ms + found.keep_ms
             self.changed[row_key] = DedupRow(
@@ -153,8 +155,8 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
     table, gone = context.tables.dedup, []
     for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
         key = expiry[keys.ID_BYTES :]
-        claim = dedup_rows.read(context.writer, [key]).get(key)
-        if claim is not None and _is_in_use(context, claim):
+        if (head := dedup_rows.read_without_result(context.writer, key)) and _is_in_use(context, head):
+            claim = dedup_rows.read(context.writer, [key])[key]
             keep_ms = max(claim.keep_ms, _EXTENSION_MS) if claim.completed else claim.keep_ms
             dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + keep_ms))
         else:

@@ -4,7 +4,11 @@ The job's history may be long, so Tick, the leader's timer command, removes it l
 job has a DELETION row in the `deadlines` table, with the id of its newest execution that has yet to be removed.
 """
 
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -20,7 +24,8 @@ from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel_when_leased, find_cancellable
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.executions import families
 from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.v1 import worker_pb2
@@ -32,8 +37,21 @@ FIRST_SLICE_ROWS = 10
 _STATUS = rows.EXECUTION_STATUS
 _LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
+# The rows, by key, of deleted jobs' executions that `batch` will remove. With None, they are removed at once.
+Deferred = dict[bytes, bytes] | None
 
-def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> JobChanged:
+
+@contextmanager
+def batch(context: ApplyContext, jobs: Sequence[int]) -> Iterator[Deferred]:
+    """Wraps the deletes of some of these jobs, which share the fixed cost of removing executions."""
+    deferred: Deferred = {} if context.level >= levels.BATCHED_DELETES else None
+    with context.writer.prefetching("payloads", arrays.ints([job for job in jobs if job <= context.state.jobs])):
+        yield deferred
+    if deferred:
+        _remove_executions(context, deferred)
+
+
+def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob, deferred: Deferred = None) -> JobChanged:
     """Cancels the job if needed, and deletes it. Does nothing if it is already deleted.
 
     Raises JobNotFound, or JobStateForbids if an execution is leased or running, or if a family still needs the job.
@@ -45,7 +63,11 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
     cancelling.check_deletable(context, command.job)
-    in_flight, _ = unfinished.in_flight(context, packed_job, job_row)
+    cancellable = find_cancellable(context, packed_job, job_row)
+    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        in_flight, _ = unfinished.in_flight(context, packed_job, job_row)
+    else:
+        in_flight = cancellable.in_flight if cancellable else []
     named = retirement.retiring_predecessors(context, packed_job, job_row) if command.by_name else {}
     predecessor_jobs = [one for one in (find_cancellable(context, *item) for item in named.items()) if one is not None]
     for execution_key, execution_row in (
@@ -58,22 +80,22 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
                 job=str(command.job),
                 execution=str(keys.unpack_id(execution_key)),
             )
-    if find_cancellable(context, packed_job, job_row) is not None:
+    if cancellable is not None:
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
         job_row = job_table.get_all(context.writer, [packed_job])[0]
     for one in predecessor_jobs:
         cancel_unstarted(context, one)
-    remove_job(context, packed_job, job_row)
+    remove_job(context, packed_job, job_row, deferred)
     return JobChanged(command.job)
 
 
-def remove_job(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+def remove_job(context: ApplyContext, packed_job: bytes, job_row: bytes, deferred: Deferred = None) -> None:
     """Removes a job that is cancelled or finished, and starts the removal of its history."""
     declarations.forget_job(context, packed_job, job_row)
     removal.remove_closed_job(context, packed_job, job_row)
     deletion_key = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(packed_job))
     context.writer.put(context.tables.deadlines, deletion_key, job_row[rows.JOB_LAST_EXECUTION])
-    if not _remove_some(context, deletion_key, FIRST_SLICE_ROWS):
+    if not _remove_some(context, deletion_key, FIRST_SLICE_ROWS, deferred):
         # Older executions may still be ready. They must not start, because the job's payload is gone.
         cancel_when_leased(context, packed_job)
 
@@ -83,7 +105,7 @@ def remove_more(context: ApplyContext, deletion_key: bytes) -> None:
     _remove_some(context, deletion_key, SLICE_ROWS)
 
 
-def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool:
+def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int, deferred: Deferred = None) -> bool:
     """Removes up to `limit` executions of a deleted job, newest first. Returns whether its whole history is now gone.
 
     After the last execution it removes the job's skipped ranges and backfills, and finally the DELETION row.
@@ -104,8 +126,11 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
             before = execution_row[rows.EXECUTION_PREVIOUS]
         execution_key = before
     if gone:
-        execution_keys = sorted(gone)
-        removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
+        # A parent goes at once, because it decides whether its children may be deleted.
+        if deferred is None or any(families.of_execution(context.writer, keys.unpack_id(key)) for key in gone):
+            _remove_executions(context, gone)
+        else:
+            deferred.update(gone)
         # A command's work is limited by its count of written rows. Consecutive executions share one stored row, but
         # were read one by one, so each is counted.
         context.writer.written_rows += len(gone)
@@ -117,6 +142,11 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
     if execution_key != newest:
         context.writer.put(context.tables.deadlines, deletion_key, execution_key)
     return False
+
+
+def _remove_executions(context: ApplyContext, gone: dict[bytes, bytes]) -> None:
+    execution_keys = sorted(gone)
+    removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
 
 
 def _detach_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:

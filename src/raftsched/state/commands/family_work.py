@@ -71,8 +71,8 @@ def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
 
 
 def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
-    found = islice(families.scan(context.writer, families.key_of(families.JOURNAL, journal)), AT_ONCE)
-    context.writer.delete_many(context.tables.families, deleted := [key for key, _ in found])
+    deleted = list(islice(families.scan_keys(context.writer, families.key_of(families.JOURNAL, journal)), AT_ONCE))
+    context.writer.delete_many(context.tables.families, deleted)
     if len(deleted) == AT_ONCE:
         context.writer.put(context.tables.families, families.key_of(families.TO_FORGET, journal), b"")
 
@@ -159,7 +159,7 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budg
         return position
     # The limits on spawns, timeouts and signals bound the rest.
     for prefix in (families.own_key(family.id), families.key_of(families.SIGNAL, family.job, family.id)):
-        writer.delete_many(table, [key for key, _ in families.scan(writer, prefix)])
+        writer.delete_many(table, list(families.scan_keys(writer, prefix)))
     writer.delete(table, families.key_of(families.TO_RECHECK, family.id))
     return None
 

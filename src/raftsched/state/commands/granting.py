@@ -73,7 +73,7 @@ def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int
 
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     writer, tables = context.writer, context.tables
-    with context.prefetcher.batch("payloads", taken["job"]):
+    with writer.prefetching("payloads", taken["job"]):
         payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.packed_jobs())]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
         (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])

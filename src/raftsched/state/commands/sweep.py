@@ -23,6 +23,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
+from raftsched.store.files import large_values
 from raftsched.store.jobs import job_table, profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows
@@ -143,11 +144,20 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
 
 def _scan(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
-        return context.executions.scan(first)
+        return context.executions.scan(first, needs_tails=context.level < levels.REPACKING)
     if table is context.tables.jobs:
         return job_table.scan(context.writer, first)
     cursor = context.writer.cursor(table)
+    if table is context.tables.extras and context.level >= levels.READ_BUDGETS:
+        return _without_payloads(cursor, first)
     return cursor.iternext() if cursor.set_range(first) else iter(())
+
+
+def _without_payloads(cursor: "lmdb.Cursor[bytes]", first: bytes) -> Iterator[_Row]:
+    """Yields the rows of `extras` with only what `_mark_overlap_queues` needs of their values."""
+    part = large_values.of(cursor).part
+    for key in cursor.iternext(values=False) if cursor.set_range(first) else ():
+        yield key, part(0, rows.WAITING.size) if key[keys.ID_BYTES] == keys.EXTRA_WAITING else b""
 
 
 def _is_all_marked(context: ApplyContext) -> bool:

@@ -8,6 +8,7 @@ same steps to pass a schedule from a job to its successor.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
@@ -30,13 +31,15 @@ from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.executions import families
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, payloads
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
 # The most unfinished executions that can be given a copy of the old payload. With more, a payload change is rejected.
 KEEP_PAYLOADS = 100
+# Together, the copies may have this size.
+_KEEP_BYTES = KEEP_PAYLOADS * SMALL_PAYLOAD_MAX_BYTES
 
 _FINAL_STATES = (rows.JOB_CANCELLED,)
 _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
@@ -116,20 +119,22 @@ def _pause_again(context: ApplyContext, packed_job: bytes) -> None:
 def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     """Raises any error that `apply_update_job` would raise, without writing anything."""
     packed_job, job_row = job_lookup.find(context, command.job)
-    if etag_of(job_row, _payload(context, packed_job, job_row), _every_ms(context, job_row)) != command.etag:
+    digest = payloads.stored_digest(context.writer, context.tables.payloads, packed_job)
+    if etag_of(job_row, digest or _payload(context, packed_job, job_row), _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return
     _check(context, command, packed_job, job_row)
     if command.changes_payload:
-        check_payloads_kept(command.job, len(_executions_using_job_payload(context, packed_job, job_row)))
+        users = _executions_using_job_payload(context, packed_job, job_row)
+        check_payloads_kept(command.job, len(users), rows.number_at(job_row, rows.JOB_PAYLOAD_BYTES))
 
 
-def check_payloads_kept(job: int, count: int) -> None:
+def check_payloads_kept(job: int, count: int, payload_bytes: int) -> None:
     """Raises JobStateForbids if too many executions would need a copy of the old payload."""
-    if count > KEEP_PAYLOADS:
+    if count > (most := min(KEEP_PAYLOADS, _KEEP_BYTES // max(payload_bytes, 1))):
         raise JobStateForbids(
-            f"more than {KEEP_PAYLOADS} unfinished executions still need the old payload; cancel some or wait "
+            f"more than {most} unfinished executions still need the old payload; cancel some or wait "
             "for them to finish",
             job=str(job),
         )
@@ -243,7 +248,9 @@ def _take_name(context: ApplyContext, packed_job: bytes, job_row: bytes, namespa
 def _payload(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     if job_row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
         return b""
-    return context.writer.get_all(context.tables.payloads, [packed_job])[0]
+    (payload,) = context.writer.get_all(context.tables.payloads, [packed_job])
+    context.writer.read_bytes += len(payload)
+    return payload
 
 
 def _every_ms(context: ApplyContext, job_row: bytes) -> int:
@@ -262,10 +269,7 @@ def _executions_using_job_payload(context: ApplyContext, packed_job: bytes, job_
 
 
 def _change_payload(context: ApplyContext, packed_job: bytes, job_row: bytes, payload: bytes) -> bytes:
-    if payload:
-        context.writer.put(context.tables.payloads, packed_job, payload)
-    elif job_row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
-        context.writer.delete(context.tables.payloads, packed_job)
+    payloads.replace(context.writer, packed_job, payload)
     return rows.changed_job(job_row, payload_bytes=len(payload))
 
 

@@ -22,6 +22,7 @@ from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher, JobMatcher
 from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.table import ExecutionReader
@@ -130,7 +131,7 @@ def _applies_to_completed(view: View, kind: int, job: int, job_row: bytes) -> tu
 
 def _has_pending_runs(view: View, job: int) -> bool:
     """Whether the job has an occurrence in its overlap queue or, from level 3 on, a running backfill."""
-    if any(with_prefix(view, view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
+    if any(keys_with_prefix(view.cursor(view.tables.extras), keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
     return level_of(view) >= levels.BACKFILLS_END_WITH_JOB and running_backfill(view, job) is not None
 

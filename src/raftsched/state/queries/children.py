@@ -143,6 +143,9 @@ def list_children(
         if sample and execution_row:
             _add_timeline(view, child, rows.ExecutionRow.unpack(execution_row))
         if with_results and state == job_pb2.JOB_STATE_SUCCEEDED:
+            # A result of megabytes begins a page of its own.
+            if page.children and executions.result_bytes(job_row[rows.JOB_LAST_EXECUTION]) > _PAGE_BYTES:
+                return page if sample else page._replace(next_start=(one.number, position))
             stored = executions.result(job_row[rows.JOB_LAST_EXECUTION])
             child.result, child.encoding = stored[1:], int.from_bytes(stored[:1])  # type: ignore[assignment]
         page.children.append(child)

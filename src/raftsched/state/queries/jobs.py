@@ -6,12 +6,14 @@ A job's settings are in its profile, an interned row that all jobs with the same
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from typing import TypeVar
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.dag import Rule
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries.audit import jobs_with_name
@@ -19,7 +21,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, key_rows, predecessors, profile_rows, retirement_flags
+from raftsched.store.jobs import job_table, key_rows, payloads, predecessors, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.store.jobs.etag import etag_of
@@ -37,14 +39,16 @@ _STATE_OF_FIRED = {
 
 @dataclass(slots=True)
 class JobRecord:
-    """A job with its settings and related rows. `state` is a raftsched.v1.JobState. A one-off has no `schedule`."""
+    """A job with its settings and related rows, but without its payload.
+
+    `state` is a raftsched.v1.JobState. A one-off has no `schedule`.
+    """
 
     id: int
     row: rows.JobRow
     state: int
     profile: command_pb2.Profile
     schedule: command_pb2.Schedule | None
-    payload: bytes
     # Set while the job is paused.
     paused_ms: int = 0
     pause_note: str = ""
@@ -52,8 +56,7 @@ class JobRecord:
     wait: Wait | None = None
     # The id of the job's workflow, or 0.
     workflow: int = 0
-    etag: str = ""
-    # The job's approximate size in a response.
+    # The job's approximate size in a response, without its payload.
     size_bytes: int = 0
     last_execution_row: bytes | None = None
     step: StepName | None = None
@@ -71,13 +74,45 @@ class JobRecord:
         return self.row.state == rows.JOB_WAITING
 
 
+@dataclass(slots=True)
+class ListedJob(JobRecord):
+    """A job as lists show it: with its etag, and with its payload unless that is large (store/jobs/payloads.py)."""
+
+    small_payload: bytes = b""
+    etag: str = ""
+
+
+@dataclass(slots=True)
+class WholeJob(ListedJob):
+    """A job with its payload, which may have megabytes."""
+
+    payload: bytes = b""
+
+
+AnyJob = TypeVar("AnyJob", bound=JobRecord)
+_Listed = TypeVar("_Listed", bound=ListedJob)
+
+
 def get_job(view: View, job: int) -> JobRecord | None:
     """Returns the job with this id, or None."""
     job_row = job_table.get(view, keys.pack_id(job))
     return job_record(view, job, job_row) if job_row is not None else None
 
 
-def get_job_as_created(view: View, job: int) -> JobRecord | None:
+def get_listed_job(view: View, job: int) -> ListedJob | None:
+    job_row = job_table.get(view, keys.pack_id(job))
+    return listed_record(view, job, job_row) if job_row is not None else None
+
+
+def get_whole_job(view: View, job: int) -> WholeJob | None:
+    if (job_row := job_table.get(view, keys.pack_id(job))) is None:
+        return None
+    record = _with_etag(view, _record(WholeJob, view, job, job_row), job_row)
+    record.payload = record.small_payload or _payload(view, record)
+    return record
+
+
+def get_job_as_created(view: View, job: int) -> ListedJob | None:
     """Returns a job that the newest log entry created, as it was before any Fire command in the same entry.
 
     A job that is due at once may be created and fired in one entry. The response to the create still shows it as
@@ -88,17 +123,17 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
         return None
     if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, packed_job) is None:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, last_execution=keys.NO_EXECUTION)
-    return job_record(view, job, job_row)
+    return listed_record(view, job, job_row)
 
 
-def get_one_offs_as_created(view: View, requests: Mapping[int, command_pb2.CreateRequest]) -> dict[int, JobRecord]:
+def get_one_offs_as_created(view: View, requests: Mapping[int, command_pb2.CreateRequest]) -> dict[int, ListedJob]:
     """Like `get_job_as_created` for one-offs without job keys, by id. Their requests save all reads but one."""
     records = {}
     for packed_job, job_row in job_table.get_many(view, map(keys.pack_id, requests)):
         row, request = rows.JobRow.unpack(job_row), requests[job := keys.unpack_id(packed_job)]
-        row.state, row.last_execution, payload = rows.JOB_WAITING, 0, request.job.payload
-        profile, etag = command_pb2.Profile.FromString(request.profile), etag_of(job_row, payload, 0)
-        records[job] = JobRecord(job, row, job_pb2.JOB_STATE_SCHEDULED, profile, None, payload, etag=etag)
+        row.state, row.last_execution = rows.JOB_WAITING, 0
+        record = ListedJob(job, row, job_pb2.JOB_STATE_SCHEDULED, command_pb2.Profile.FromString(request.profile), None)
+        records[job] = _with_etag(view, record, job_row, request.job.payload)
     return records
 
 
@@ -187,16 +222,38 @@ def last_execution_row(view: View, job_row: bytes) -> bytes | None:
 
 
 def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
+    return _record(JobRecord, view, job, job_row)
+
+
+def listed_record(view: View, job: int, job_row: bytes) -> ListedJob:
+    return _with_etag(view, _record(ListedJob, view, job, job_row), job_row)
+
+
+def _with_etag(view: View, record: _Listed, job_row: bytes, known_payload: bytes = b"") -> _Listed:
+    """Fills in the fields of ListedJob."""
+    if record.row.payload_bytes <= SMALL_PAYLOAD_MAX_BYTES:
+        hashed = record.small_payload = known_payload or _payload(view, record)
+    elif not (hashed := payloads.stored_digest(view, view.tables.payloads, keys.pack_id(record.id)) or b""):
+        raise StoreCorrupt(f"the digest of job {record.id}'s payload is missing")
+    record.etag = etag_of(job_row, hashed, record.schedule.every_ms if record.schedule is not None else 0)
+    return record
+
+
+def _payload(view: View, record: JobRecord) -> bytes:
+    payload = view.get(view.tables.payloads, keys.pack_id(record.id)) if record.row.payload_bytes else b""
+    if payload is None:
+        raise StoreCorrupt(f"the payload of job {record.id} is missing")
+    return payload
+
+
+def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
     row = rows.JobRow.unpack(job_row)
-    payload = view.get(view.tables.payloads, keys.pack_id(job)) if row.payload_bytes else b""
     schedule = None
     if row.schedule:
         stored = view.get(view.tables.schedules, keys.pack_small_id(row.schedule))
         if stored is None:
             raise StoreCorrupt(f"schedule {row.schedule} of job {job} is missing")
         schedule = _decoded_schedule(stored[rows.SCHEDULE.size :])
-    if payload is None:
-        raise StoreCorrupt(f"the payload of job {job} is missing")
     profile = get_profile(view, job_row[rows.JOB_PROFILE])
     paused_ms, note = _pause(view, job) if row.state in rows.PAUSED_STATES else (0, "")
     wait = _wait(view, job) if profile.dependency_rule else None
@@ -204,13 +261,12 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     shared_bytes = profile.ByteSize() + (schedule.ByteSize() if schedule is not None else 0)
     key = key_rows.of_job(view, keys.pack_id(job)) if profile.has_key else key_rows.KeyOfJob()
     last_row = last_execution_row(view, job_row)
-    return JobRecord(
+    return make(
         job,
         row,
         derived_state(view, job_row, last_row),
         profile,
         schedule,
-        payload,
         paused_ms,
         note,
         wait,
@@ -221,8 +277,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         key=key.text,
         sends=key.sends,
-        etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
-        size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
+        size_bytes=len(job_row) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )
 
 

@@ -28,7 +28,7 @@ from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.search.progress import Found
 from raftsched.store import keys, rows
-from raftsched.store.cursors import rows_beyond
+from raftsched.store.cursors import heads_with_prefix, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.store.jobs.declarations import with_prefix
@@ -288,14 +288,8 @@ def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
 def queued_ms(view: View, packed_job: bytes) -> list[int]:
     """Returns the scheduled times of the occurrences in a job's overlap queue."""
     prefix = keys.extra(packed_job, keys.EXTRA_WAITING)
-    cursor = view.cursor(view.tables.extras)
-    waiting = []
-    if cursor.set_range(prefix):
-        for key, value in cursor.iternext():
-            if not key.startswith(prefix):
-                break
-            waiting.append(rows.WAITING.unpack_from(value)[0])
-    return waiting
+    found = heads_with_prefix(view.cursor(view.tables.extras), prefix, rows.WAITING.size)
+    return [rows.WAITING.unpack(head)[0] for _, head in found]
 
 
 def _merge_records(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:

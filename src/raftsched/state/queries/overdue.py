@@ -15,10 +15,10 @@ from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.memory import job_history
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import heads_with_prefix
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
-from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
 
@@ -155,7 +155,8 @@ class OverdueSearch:
     def _queued(self) -> Iterator[Since]:
         """Yields the first occurrence in the overlap queue, if it is a tick or a trigger and the job is not paused."""
         prefix = keys.extra(self._packed_job, keys.EXTRA_WAITING)
-        for _, value in islice(with_prefix(self._view, self._view.tables.extras, prefix), 1):
+        cursor = self._view.cursor(self._view.tables.extras)
+        for _, value in islice(heads_with_prefix(cursor, prefix, rows.WAITING.size), 1):
             scheduled_for_ms, cause, _ = rows.WAITING.unpack_from(value)
             pause = self._view.get(self._view.tables.extras, keys.extra(self._packed_job, keys.EXTRA_COMPLETED_PAUSE))
             if cause & rows.CAUSE_BITS in _TICKS and self._job.state != rows.JOB_PAUSED and pause is None:

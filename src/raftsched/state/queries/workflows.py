@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import ListedJob, get_listed_job
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
@@ -17,7 +17,7 @@ class NodeRecord:
     """A step, with the names of its upstreams. `job` is None if the job has been removed."""
 
     name: str
-    job: JobRecord | None
+    job: ListedJob | None
     depends_on: Sequence[str]
 
 
@@ -38,10 +38,11 @@ def list_nodes(
     items: list[NodeRecord] = []
     size_bytes = 0
     for position in range(first, size):
-        job = get_job(view, workflow + position)
+        job = get_listed_job(view, workflow + position)
         upstreams = id_columns.unpack_ids(job.wait.upstreams) if job is not None and job.wait is not None else ()
         depends_on = [node_name(view, workflow, upstream - workflow) for upstream in upstreams]
-        node_bytes = 200 + (job.size_bytes if job is not None else 0) + sum(map(len, depends_on))
+        job_bytes = job.size_bytes + len(job.small_payload) if job is not None else 0
+        node_bytes = 200 + job_bytes + sum(map(len, depends_on))
         if len(items) == limit or (items and size_bytes + node_bytes > max_bytes):
             return Page(items, position, len(items), size_bytes)
         items.append(NodeRecord(node_name(view, workflow, position), job, depends_on))

@@ -18,6 +18,7 @@ from typing import NamedTuple, Protocol
 
 from raftsched.model import levels
 from raftsched.store import keys
+from raftsched.store.files import large_values
 from raftsched.store.writer import Writer
 
 # A key in `meta`. It is present if the table had rows at the upgrade to level 2, so old places must be checked too.
@@ -95,6 +96,13 @@ def read(writer: Writer, places: Sequence[bytes]) -> dict[bytes, DedupRow]:
     """Returns the claims that exist at these places."""
     found = zip(places, writer.get_each(writer.tables.dedup, places), strict=True)
     return {place: DedupRow.unpack(value) for place, value in found if value}
+
+
+def read_without_result(writer: Writer, place: bytes) -> DedupRow | None:
+    cursor = large_values.of(writer.cursor(writer.tables.dedup))
+    if not cursor.set_key(place):
+        return None
+    return DedupRow.unpack(cursor.part(0, _ROW.size + 2 * keys.ID_BYTES))._replace(result=b"")
 
 
 def write(writer: Writer, place: bytes, before: DedupRow | None, claim: DedupRow) -> None:

@@ -35,7 +35,7 @@ from typing import NamedTuple
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import keys
-from raftsched.store.cursors import ids_with_rows, rows_beyond
+from raftsched.store.cursors import ids_with_rows, keys_with_prefix, rows_beyond
 from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
 
@@ -204,8 +204,12 @@ def hashed(text: str) -> bytes:
 def scan(reader: Reads, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
     """Returns the rows with this prefix, from the key `start` on."""
     cursor = reader.cursor(reader.tables.families)
-    found = cursor.iternext() if cursor.set_range(start or prefix) else ()
-    return takewhile(lambda row: row[0].startswith(prefix), found)
+    return ((key, cursor.value()) for key in keys_with_prefix(cursor, prefix, start))
+
+
+def scan_keys(reader: Reads, prefix: bytes) -> Iterator[bytes]:
+    """Returns the keys with this prefix, and reads no value."""
+    return keys_with_prefix(reader.cursor(reader.tables.families), prefix)
 
 
 def find(reader: Reads, family: int) -> Family | None:
@@ -378,10 +382,12 @@ def signal_of(reader: Reads, job: int, family: int, name: str) -> bytes | None:
 
 def first_signal(reader: Reads, family: Family, names: Sequence[str]) -> tuple[str, bytes] | None:
     """Returns the name and the stored value of the signal that came first. Those from level 4 rank by `names`."""
-    came = [(name, value) for name in names if (value := signal_of(reader, family.job, family.id, name))]
-    return min(
-        came, key=lambda one: _signal_row(reader, family.job, family.id, hashed(one[0]) + ARRIVAL) or b"", default=None
-    )
+    exists, owners = reader.cursor(reader.tables.families).set_key, (family.id, 0)
+    came = [name for name in names if any(exists(key_of(SIGNAL, family.job, one) + hashed(name)) for one in owners)]
+    if not came:
+        return None
+    first = min(came, key=lambda name: _signal_row(reader, family.job, family.id, hashed(name) + ARRIVAL) or b"")
+    return first, signal_of(reader, family.job, family.id, first) or b""
 
 
 def _signal_row(reader: Reads, job: int, family: int, tail: bytes) -> bytes | None:

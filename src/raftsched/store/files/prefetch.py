@@ -17,10 +17,12 @@ from numpy.typing import NDArray
 
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.files.pages import BRANCH, UNREADABLE, Pages
+from raftsched.store.files.pages import BRANCH, LEAF, UNREADABLE, VALUE_ON_OWN_PAGES, Pages
 
 # Smaller batches are not worth the fixed cost.
 FEWEST_IDS = 64
+# Large values do not share pages, so a smaller batch of them pays.
+FEWEST_VALUES = 8
 # Prefetching a page costs about an eighth of waiting for one on a fast disk, and is wasted if the page is cached. So it
 # is on only after a batch has made the disk read this much for each page, of which adjacent ids need few.
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
@@ -31,6 +33,8 @@ _BLOCK_BYTES = 512
 LEAVES_AHEAD = 32
 # Ascending keys in their stored form: big-endian numbers, or byte strings.
 _Keys = NDArray[Any]
+# A leaf's row for an id whose value lies on overflow pages; see pages.py.
+_LEAF_ROW = np.dtype([("size", "=u4"), ("flags", "=u2"), ("key_bytes", "=u2"), ("key", ">i8"), ("page", "=u8")])
 
 
 class Prefetcher:
@@ -44,14 +48,18 @@ class Prefetcher:
         self._tries_for_later = False
 
     @contextmanager
-    def batch(self, table: str, ids: Ints) -> Iterator[None]:
-        """Wraps the lookups of these ids, in a table that has ids as keys."""
-        if len(ids) < FEWEST_IDS:
+    def batch(self, table: str, ids: Ints, *, large_values: bool = False) -> Iterator[None]:
+        """Wraps the lookups of these ids, in a table that has ids as keys.
+
+        With `large_values`, the first page of each large value is prefetched too. LMDB reads that page to find or to
+        delete the value, and large_values.py requests the other pages if they are needed.
+        """
+        if len(ids) < (FEWEST_VALUES if large_values else FEWEST_IDS):
             yield
             return
         before = _read_bytes()
         if table in self._cold:
-            self._prefetch(table, _as_keys(ids))
+            self._prefetch(table, _as_keys(ids), large_values=large_values)
         yield
         read_bytes = _read_bytes() - before
         self._tries_for_later |= read_bytes >= _NOTABLE_BYTES
@@ -83,7 +91,7 @@ class Prefetcher:
         if next_keys and _read_bytes() - before >= _NOTABLE_BYTES:
             self._prefetch(table, np.array(sorted(next_keys)), LEAVES_AHEAD)
 
-    def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0) -> None:
+    def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0, *, large_values: bool = False) -> None:
         if not hasattr(os, "posix_fadvise"):
             return
         # The lookups do not depend on this advice. They read the same pages, so they report any that is corrupt.
@@ -92,7 +100,10 @@ class Prefetcher:
             pages = Pages(file.fileno())
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
-            _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
+            leaves = _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
+            if large_values:
+                for start, stop in arrays.runs(leaves):
+                    pages.advise(_first_pages(pages, leaves.item(start), wanted[start:stop]))
 
 
 def _as_keys(ids: Ints) -> _Keys:
@@ -103,10 +114,11 @@ def _is_cold(ids: Ints, read_bytes: int) -> bool:
     return read_bytes > 0 and read_bytes >= _COLD_BYTES_PER_PAGE * len(arrays.distinct(ids // _IDS_PER_PAGE))
 
 
-def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> None:
+def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> Ints:
     """Prefetches the pages on the keys' paths through a B-tree, a level at a time. It waits only for the branches.
 
-    Of the `leaves_ahead` leaves after each key's own, it prefetches those under the same branch.
+    Of the `leaves_ahead` leaves after each key's own, it prefetches those under the same branch. Returns each key's
+    leaf.
     """
     depth, top = pages.top_of(table)
     # Each key's page on the current level.
@@ -120,15 +132,28 @@ def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> No
             if leaves_ahead and not levels_below:
                 ahead += [children[at + 1 : at + 1 + leaves_ahead] for at in positions.tolist()]
         pages.advise(arrays.distinct(np.concatenate((numbers, *ahead))).tolist())
+    return numbers
+
+
+def _first_pages(pages: Pages, leaf: int, wanted: _Keys) -> list[int]:
+    """Returns the first overflow pages of these keys' values, and of the rows after them, on which a delete ends."""
+    found = _rows(pages, leaf, LEAF, _LEAF_ROW)
+    is_wanted = wanted.take(wanted.searchsorted(found["key"]), mode="clip") == found["key"]
+    is_wanted[1:] |= is_wanted[:-1].copy()
+    return sorted(found["page"][is_wanted & (found["flags"] == VALUE_ON_OWN_PAGES)].tolist())
 
 
 def _branch(pages: Pages, number: int, key: np.dtype[Any]) -> tuple[Ints, _Keys]:
     """Returns the children of a branch page, and the lowest key of each child but the first."""
-    (page, offsets), row = pages.tree_page(number, BRANCH), _branch_row(key)
-    # A row may begin at any offset. The first row needs no key, so the page is padded.
-    at_each_offset: Records = np.ndarray(len(page), f"V{row.itemsize}", page + bytes(row.itemsize), strides=(1,))
-    found = at_each_offset[np.frombuffer(offsets, np.uint16)].view(row)
+    found = _rows(pages, number, BRANCH, _branch_row(key))
     return arrays.ints(found["high_bits"]) << 32 | arrays.ints(found["low_bits"]), found["key"][1:]
+
+
+def _rows(pages: Pages, number: int, kind: int, row: np.dtype[Any]) -> Records:
+    page, offsets = pages.tree_page(number, kind)
+    # A row may begin at any offset, and may be shorter than `row`, so the page is padded.
+    at_each_offset: Records = np.ndarray(len(page), f"V{row.itemsize}", page + bytes(row.itemsize), strides=(1,))
+    return at_each_offset[np.frombuffer(offsets, np.uint16)].view(row)
 
 
 @cache

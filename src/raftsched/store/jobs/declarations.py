@@ -14,6 +14,7 @@ import lmdb
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import Reader, View
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs import names as job_names
@@ -112,8 +113,5 @@ def queued_dependency_work(reader: View | Writer) -> Iterator[Work]:
 def with_prefix(reader: View | Writer, table: lmdb._Database, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yields the (key, value) of each row whose key starts with the prefix."""
     cursor = reader.cursor(table)
-    if cursor.set_range(prefix):
-        for key, value in cursor.iternext():
-            if not key.startswith(prefix):
-                return
-            yield key, value
+    for key in keys_with_prefix(cursor, prefix):
+        yield key, cursor.value()

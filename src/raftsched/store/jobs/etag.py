@@ -11,7 +11,11 @@ _BYTES = 8
 
 
 def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
-    """Returns the job's etag. `every_ms` is the job's interval, or 0 if it has no interval schedule."""
+    """Returns the job's etag.
+
+    For a large payload, `payload` is its stored digest (payloads.py). `every_ms` is the job's interval, or 0 if it has
+    no interval schedule.
+    """
     hashed = hashlib.blake2b(digest_size=_BYTES)
     settings = job_row[rows.JOB_PAYLOAD_TO_SCHEDULE], job_row[rows.JOB_NAME_AND_LABELS]
     for part in (*settings, _time(job_row, every_ms), payload):

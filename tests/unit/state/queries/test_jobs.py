@@ -9,7 +9,7 @@ import pytest
 from raftsched.api.search.filters import resolved_job_filter
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import find_job_by_name, get_job
+from raftsched.state.queries.jobs import find_job_by_name, get_job, get_whole_job
 from raftsched.state.queries.search.jobs import by_id
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
@@ -41,7 +41,7 @@ def test_a_job_is_found_by_id_with_all_it_refers_to(state: Rows) -> None:
     profile = state.add_profile(handler="reports.nightly")
     job = state.add_job(profile, name="nightly", labels={"team": "billing"}, payload=b"\x00data")
     with state.store.read() as view:
-        record = get_job(view, job)
+        record = get_whole_job(view, job)
     assert record is not None
     assert (record.row.name, record.row.labels, record.payload) == ("nightly", {"team": "billing"}, b"\x00data")
     assert (record.profile.handler, record.schedule, record.waits) == ("reports.nightly", None, True)

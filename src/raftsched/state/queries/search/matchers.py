@@ -22,6 +22,8 @@ from raftsched.v1 import execution_pb2, job_pb2
 LOOKUP_COST = 3
 DECODE_COST = 6
 FAILURE_COST = 15
+# Reading this much of large values costs 1.
+_BYTES_PER_COST = 1_024
 # Case folding is limited to Latin, Greek and Cyrillic letters, which fold alike in every Python version. Nodes may run
 # Pythons with different Unicode tables, and a filter must match the same items on each.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
@@ -44,6 +46,8 @@ class _Matcher:
         # The cost since the last call of `take_cost`. Scans add the cost of their own reads.
         self.cost = 0
         self._view = view
+        # The cost of `View.read_bytes` at the last call of `take_cost`.
+        self._read_cost = view.read_bytes // _BYTES_PER_COST
         self._names = {field: name for field in ("namespace", "queue", "handler") if (name := getattr(wanted, field))}
         self._profiles: dict[bytes, bool] = {}
         self._name_part = _folded(wanted.name_contains)
@@ -58,7 +62,8 @@ class _Matcher:
         self._siblings, self._parent_of_siblings = range(0), 0
 
     def take_cost(self) -> int:
-        cost, self.cost = self.cost, 0
+        read_cost = self._view.read_bytes // _BYTES_PER_COST
+        cost, self.cost, self._read_cost = self.cost + read_cost - self._read_cost, 0, read_cost
         return cost
 
     def _profile_matches(self, profile: bytes) -> bool:

@@ -90,3 +90,4 @@ def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:
     for key, value in list(families.scan(context.writer, old)):
         parents.keep(context, Family(replay, family.job, replay, family.depth))
         context.writer.put(context.tables.families, new + key.removeprefix(old), value)
+        context.writer.read_bytes += len(value)

@@ -49,7 +49,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
         raise JobStateForbids(f"The {'execution' if execution else 'job'} has ended, so it takes no more signals.")
     prefix = families.key_of(families.SIGNAL, job, owner)
     signal_key = prefix + families.hashed(command.signal)
-    if sum(len(key) == len(signal_key) for key, _ in families.scan(writer, prefix)) >= (limit := limits.SIGNALS_MAX):
+    if sum(len(key) == len(signal_key) for key in families.scan_keys(writer, prefix)) >= (limit := limits.SIGNALS_MAX):
         raise InvalidField(f"a job takes at most {limit} signals", field="signal", limit=str(limit))
 
     if family:

@@ -138,18 +138,23 @@ def _report_spawns(context: ApplyContext, run: Run, spawns: Sequence[Spawn], ent
             run.replace(spawned)
         elif spawn.succeeded == spawn.total <= _COPIED_CHILDREN and not budget.is_spent:
             spawned.entry.results.extend(_results(context, spawn))
-            if spawned.ByteSize() <= _COPIED_BYTES:
+            if spawned.entry.results and spawned.ByteSize() <= _COPIED_BYTES:
                 run.replace(spawned)
 
 
 def _results(context: ApplyContext, spawn: Spawn) -> list[Child]:
-    """Returns the children of a spawn that have all succeeded."""
+    """Returns the children of a spawn that have all succeeded; none if their results are too large to copy."""
     found: list[Child] = []
+    size_bytes = 0
     for children in families.ranges(context.writer, spawn.family, spawn.number):
         if children.spawn != spawn.number:
             break
         for packed_job, job_row in job_table.get_many(context.writer, map(keys.pack_id, children.jobs)):
-            result = context.executions.result(execution_key := job_row[rows.JOB_LAST_EXECUTION])
+            context.writer.written_rows += _COPY_ROWS
+            size_bytes += context.executions.result_bytes(execution_key := job_row[rows.JOB_LAST_EXECUTION])
+            if size_bytes > _COPIED_BYTES:
+                return []
+            result = context.executions.result(execution_key)
             child = Child(
                 position=len(found),
                 job_id=keys.unpack_id(packed_job),
@@ -160,7 +165,6 @@ def _results(context: ApplyContext, spawn: Spawn) -> list[Child]:
             )
             child.result, child.encoding = result[1:], int.from_bytes(result[:1])  # type: ignore[assignment]
             found.append(child)
-    context.writer.written_rows += _COPY_ROWS * len(found)
     return found
 
 

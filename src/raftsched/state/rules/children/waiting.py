@@ -78,6 +78,7 @@ def evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequence
     counts = Counts.of(spawns)
     if wait.signal:
         if first := families.first_signal(context.writer, family, wait.signals):
+            context.writer.read_bytes += len(first[1])
             name, stored = first
             return WaitChecked(WAIT_OUTCOME_DONE, counts, stored[1:], stored[0], name)
     elif wait.is_for_nothing:

@@ -13,6 +13,7 @@ from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.jobs import payloads
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
 
@@ -79,8 +80,7 @@ def write_jobs(
     context.due.put_jobs(*due_first, rows.DUE_FIRST)
     context.due.put_jobs(*due_tick, rows.DUE_TICK)
     if any(jobs.payloads):
-        payload_keys = [key for key, payload in zip(packed_jobs, jobs.payloads, strict=True) if payload]
-        writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
+        payloads.append(writer, packed_jobs, jobs.payloads)
     traces.keep(context, trace_rows.OF_JOB, packed_jobs, jobs.traces)
     if stored_counts.PACKED_LABEL in b"".join(jobs.labels):
         for packed_job, labels in zip(packed_jobs, jobs.labels, strict=True):

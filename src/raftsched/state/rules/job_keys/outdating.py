@@ -12,7 +12,7 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.job_keys import places
 from raftsched.store import keys, rows
-from raftsched.store.cursors import rows_beyond
+from raftsched.store.cursors import keys_with_prefix, rows_beyond
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import key_rows
@@ -67,7 +67,7 @@ def migrate_some(context: ApplyContext, limit: int) -> None:
     writer, tables = context.writer, context.tables
     if not limit or (position := writer.get(tables.meta, META_OUTDATING)) is None:
         return
-    extras = [key for key, _ in islice(rows_beyond(writer.cursor(tables.extras), position), limit)]
+    extras = list(islice(keys_with_prefix(writer.cursor(tables.extras), b"", position + b"\0"), limit))
     keyed = [key[: keys.ID_BYTES] for key in extras if key[keys.ID_BYTES] == keys.EXTRA_KEY]
     if ran := [
         (key, row)

@@ -4,6 +4,7 @@ A job that was due and is still due keeps its position in the due index or the r
 sends all the time would never reach the front of a backlog.
 """
 
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry, traces
@@ -14,7 +15,7 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.job_keys.decision import Occupant
 from raftsched.state.rules.occurrences import overlap, start_deadline
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, payloads
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
 
@@ -31,12 +32,11 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
         )
         job_table.put(writer, packed_job, job_row := head + values.labels[at])
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
-        delay = keys.extra(packed_job, keys.EXTRA_DELAYED), keys.pack_id(due_ms) if at in values.delayed else b""
-        for table, key, value in ((tables.payloads, packed_job, payload), (tables.extras, *delay)):
-            if value:
-                writer.put(table, key, value)
-            else:
-                writer.delete(table, key)
+        payloads.replace(writer, packed_job, payload)
+        if at in values.delayed:
+            writer.put(tables.extras, keys.extra(packed_job, keys.EXTRA_DELAYED), keys.pack_id(due_ms))
+        else:
+            writer.delete(tables.extras, keys.extra(packed_job, keys.EXTRA_DELAYED))
         if one.execution_row:
             _replace_execution(context, job_row, one.execution_row)
         elif job_row[rows.JOB_STATE] == rows.JOB_WAITING:
@@ -63,7 +63,7 @@ def _replace_execution(context: ApplyContext, job_row: bytes, before: bytes) -> 
     execution_key, row = job_row[rows.JOB_LAST_EXECUTION], bytearray(before)
     if row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
         # An update of the job has left the execution a copy of the payload with which it fired.
-        context.writer.delete(context.tables.execution_payloads, execution_key)
+        payloads.delete(context.writer, context.tables.execution_payloads, execution_key)
         row[rows.EXECUTION_CAUSE] &= rows.CAUSE_BITS
     if row[rows.EXECUTION_PROFILE] != job_row[rows.JOB_PROFILE]:
         context.catalog.marks.note_reference_dropped()
@@ -84,7 +84,9 @@ def move_execution(context: ApplyContext, execution_key: bytes, before: bytes, a
     ready_ms = places.ready_ms(context, after)
     if before[rows.EXECUTION_STATUS] == ExecutionState.PENDING and ready_ms <= context.now_ms:
         context.executions.put(execution_key, after, same_state=True)
-        if (old.lane, old.message.concurrency_rate) != (new.lane, new.message.concurrency_rate):
+        old_bytes, new_bytes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in (before, after))
+        turns_small = new_bytes <= SMALL_PAYLOAD_MAX_BYTES < old_bytes
+        if turns_small or (old.lane, old.message.concurrency_rate) != (new.lane, new.message.concurrency_rate):
             leave_waiting(context, execution_key, before)
             context.ready_for(after[rows.EXECUTION_SUSPICION]).add_each({keys.unpack_id(execution_key): new})
         return

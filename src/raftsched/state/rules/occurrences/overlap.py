@@ -20,7 +20,7 @@ from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, payloads
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
@@ -121,8 +121,10 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
         context, packed_job
     ):
         (occurrence,) = first
+        is_late = start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause)
+        payload = None if is_late else overlap_queue.payload_of(context, packed_job, occurrence)
         overlap_queue.remove(context, packed_job, occurrence.place)
-        if start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
+        if is_late:
             start_deadline.skip_unfired(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
         execution_key, _ = _spawn(
@@ -133,7 +135,7 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
             occurrence.scheduled_for_ms,
             occurrence.cause,
             occurrence.profile,
-            occurrence.payload,
+            payload,
         )
         _notify_instance(context, packed_job, occurrence, keys.unpack_id(execution_key))
         return
@@ -305,4 +307,4 @@ def set_own_payload(context: ApplyContext, execution_key: bytes, payload: bytes,
     execution_row = context.executions.get_all([execution_key])[0]
     value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=len(payload))
     context.executions.put(execution_key, value, same_state=True)
-    context.writer.put(context.tables.execution_payloads, execution_key, payload)
+    payloads.put(context.writer, context.tables.execution_payloads, execution_key, payload)

@@ -4,10 +4,13 @@ A queued occurrence has no execution yet. overlap.py decides when occurrences en
 """
 
 from dataclasses import dataclass
+from itertools import islice
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import keys, rows
+from raftsched.store.cursors import heads_with_prefix
+from raftsched.store.files import large_values
 from raftsched.store.writer import has_at_least
 
 
@@ -22,29 +25,33 @@ class QueuedOccurrence:
     scheduled_for_ms: int
     cause: int
     profile: bytes | None
-    # None if the occurrence uses the job's payload.
-    payload: bytes | None
+    # False if the occurrence uses the job's payload.
+    has_payload: bool
 
     @classmethod
     def unpack(cls, key: bytes, value: bytes) -> "QueuedOccurrence":
         scheduled_for_ms, cause, profile = rows.WAITING.unpack_from(value)
-        payload = value[rows.WAITING.size :] if cause & rows.OWN_PAYLOAD else None
         own = keys.pack_small_id(profile) if profile else None
         place = keys.unpack_id(key[-keys.ID_BYTES :])
-        return cls(place, scheduled_for_ms, cause & ~rows.OWN_PAYLOAD, own, payload)
+        return cls(place, scheduled_for_ms, cause & ~rows.OWN_PAYLOAD, own, bool(cause & rows.OWN_PAYLOAD))
 
 
 def of_job(context: ApplyContext, packed_job: bytes, limit: int | None = None) -> list[QueuedOccurrence]:
     """Returns up to `limit` of the job's queued occurrences, oldest first."""
     prefix = keys.extra(packed_job, keys.EXTRA_WAITING)
-    found: list[QueuedOccurrence] = []
-    cursor = context.writer.cursor(context.tables.extras)
-    if cursor.set_range(prefix):
-        for key, value in cursor.iternext():
-            if not key.startswith(prefix) or len(found) == limit:
-                break
-            found.append(QueuedOccurrence.unpack(key, value))
-    return found
+    found = heads_with_prefix(context.writer.cursor(context.tables.extras), prefix, rows.WAITING.size)
+    return [QueuedOccurrence.unpack(key, head) for key, head in islice(found, limit)]
+
+
+def payload_of(context: ApplyContext, packed_job: bytes, occurrence: QueuedOccurrence) -> bytes | None:
+    """Returns the own payload of an occurrence that is still queued; None if it uses the job's payload."""
+    if not occurrence.has_payload:
+        return None
+    cursor = large_values.of(context.writer.cursor(context.tables.extras))
+    value = cursor.get(keys.extra_waiting(packed_job, occurrence.place))
+    assert value is not None
+    context.writer.read_bytes += len(value)
+    return value[rows.WAITING.size :]
 
 
 def length_reaches(context: ApplyContext, packed_job: bytes, count: int) -> bool:
@@ -57,8 +64,8 @@ def length_reaches(context: ApplyContext, packed_job: bytes, count: int) -> bool
 
 def find(context: ApplyContext, packed_job: bytes, place: int) -> QueuedOccurrence | None:
     key = keys.extra_waiting(packed_job, place)
-    value = context.writer.get(context.tables.extras, key)
-    return QueuedOccurrence.unpack(key, value) if value is not None else None
+    cursor = large_values.of(context.writer.cursor(context.tables.extras))
+    return QueuedOccurrence.unpack(key, cursor.part(0, rows.WAITING.size)) if cursor.set_key(key) else None
 
 
 def add(

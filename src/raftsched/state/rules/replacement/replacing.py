@@ -176,11 +176,12 @@ def _transfer_queue(
             continue
         # A trigger with its own payload goes only to the same step's successor, and keeps its profile, which has the
         # payload's content type. All other occurrences use the new job's settings.
-        for one in (one for one in waiting if one.payload is None or taker == successor):
-            profile = one.profile if one.payload is not None else None
+        for one in (one for one in waiting if not one.has_payload or taker == successor):
+            profile = one.profile if one.has_payload else None
             if profile is not None:
                 context.catalog.keep_profile(profile)
-            place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, one.payload)
+            payload = overlap_queue.payload_of(context, packed_job, one)
+            place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, payload)
             start_deadline.watch_queued(context, settings, taker, place, one.scheduled_for_ms, one.cause)
             passed.add(one.place)
     for place in sorted(passed):

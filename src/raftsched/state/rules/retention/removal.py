@@ -16,7 +16,7 @@ from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.retention import kept_children
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families, shared_attempts
 from raftsched.store.jobs import job_table
@@ -88,7 +88,8 @@ def remove_closed_jobs(
     job_table.delete(context.writer, packed_jobs)
     expiry.on_jobs_removed(context, packed_jobs)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, map(jobs.__getitem__, packed_jobs))
-    _remove_prefixed(context, context.tables.payloads, packed_jobs)
+    with context.writer.prefetching("payloads", arrays.unpack(b"".join(packed_jobs))):
+        _remove_prefixed(context, context.tables.payloads, packed_jobs)
     outdating.forget(context, packed_jobs)
     with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, packed_jobs)])
     prefixes = [packed_job + kind for packed_job in map(keys.pack_id, with_extras) for kind in _EXTRAS]
