@@ -20,7 +20,7 @@ _STRIDE = (1 << 20) + 1
 
 
 def free_ids(
-    cursor: lmdb.Cursor, newest: int, count: int, key_of: Callable[[int], bytes] = keys.pack_small_id
+    cursor: "lmdb.Cursor[bytes]", newest: int, count: int, key_of: Callable[[int], bytes] = keys.pack_small_id
 ) -> Sequence[int]:
     """Returns the next `count` ids after `newest` that have no row in the cursor's table."""
     last = newest + count
