@@ -1,7 +1,7 @@
 """Forecasts when a disk will be full, from samples of the state's size. node/disk_forecast.py takes the samples.
 
-Growth counts only if it is about even over three consecutive periods, so a single import is no trend. Several lengths of
-period are tried, to see a sudden flood as well as a nightly batch. Each part of the state is projected separately,
+Growth counts only if it is about even over three consecutive periods, so a single import is no trend. Several lengths
+of period are tried, to see a sudden flood as well as a nightly batch. Each part of the state is projected separately,
 because its growth ends when its retention sets in.
 """
 
@@ -168,7 +168,7 @@ def _project(seen: Forecast, trends: Mapping[Part, _Trend], room: int) -> Foreca
 
     if gain(_HORIZON_MS) <= room:
         return seen
-    seen = seen._replace(full_in_ms=bisect_right(range(_HORIZON_MS), room, key=gain))
+    seen = seen._replace(full_in_ms=bisect_right(range(_HORIZON_MS), float(room), key=gain))
     # Each part gets an equal share of the room, and leaves what it does not need to the larger parts. No setting of a
     # node shortens dedup keys.
     needs = {part: min(one.rate * _HORIZON_MS, one.left) for part, one in trends.items()}

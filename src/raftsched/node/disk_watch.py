@@ -43,7 +43,7 @@ class DiskReading(NamedTuple):
 
     `free` is the file system's free space. `usable` adds some of the free space inside the node's own files
     (model/disk_capacity.py). `reserve` is the usable space below which the disk is low. `total` is the file
-    system's size, and `reusable` that of the state's free pages.
+    system's size, and `reusable` that of the state's free pages and of the ballast.
     """
 
     free: int
@@ -137,7 +137,7 @@ class DiskWatch:
             return
         reserve = disk_capacity.default_reserve(usage.total) if self._reserve is None else self._reserve
         usable = disk_capacity.usable_bytes(usage.free, reusable + ballast)
-        self.reading = DiskReading(usage.free, usable, reserve, usage.total, reusable)
+        self.reading = DiskReading(usage.free, usable, reserve, usage.total, reusable + ballast)
         is_short = disk_capacity.is_short(usable, reserve, was_short=self.low_space_bytes is not None)
         self.low_space_bytes = usable if is_short else None
         self.full_disk = (

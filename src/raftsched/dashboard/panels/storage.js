@@ -4,7 +4,7 @@ import { read } from "../api/readings.js";
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { size } from "../lib/format.js";
-import { duration, durationMs, moment, relative } from "../lib/time.js";
+import { day, duration, durationMs, relative } from "../lib/time.js";
 import { card, NOTHING, notice, prose } from "../ui/layout.js";
 import { table, twoLines } from "../ui/table.js";
 
@@ -28,7 +28,7 @@ export function storageCard() {
               ? twoLines(`${size(growth_bytes_per_day)} a day`, `over ${duration(durationMs(observed))}`)
               : "Not known yet",
         ],
-        ["Full", ({ full_time }) => (full_time ? twoLines(relative(full_time), moment(full_time)) : NOTHING)],
+        ["Full", ({ full_time }) => (full_time ? twoLines(relative(full_time), day(full_time)) : NOTHING)],
       ]),
     ),
     problems.map(({ severe, summary, next_step }) => notice(severe ? "bad" : "warn", summary, prose(next_step))),
