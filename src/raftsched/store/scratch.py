@@ -24,7 +24,7 @@ class ScratchStore(Store):
         self.written.clear()
 
     @contextmanager
-    def read(self, *, allow_placeholder: bool = False) -> Iterator[View]:
+    def read(self, *, allow_placeholder: bool = False) -> Iterator[View]:  # noqa: ARG002 - it always does
         yield View(self.write, self.tables)
 
     def revert(self) -> None:
