@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.machine import Machine
@@ -367,6 +368,7 @@ class Node:
         self._check_leases(executions)
         self._check_limits(executions)
         self._check_sessions()
+        self._check_payload_digests()
         dead = {keys.unpack_dead_letter(key)[1:] for key, _ in self.table("dead_letters")}
         assert dead == {
             (row.changed_ms, number)
@@ -500,6 +502,12 @@ class Node:
         for _, value in self.table("limits"):
             limit = limit_rows.LimitRow.unpack(value)
             assert 0 <= limit.content <= limit.burst * 1_000_000
+
+    def _check_payload_digests(self) -> None:
+        for stored in map(self.table, ("payloads", "execution_payloads")):
+            assert {key[: keys.ID_BYTES]: value for key, value in stored if len(key) > keys.ID_BYTES} == {
+                key: keys.digest_key((value,)) for key, value in stored if len(value) > SMALL_PAYLOAD_MAX_BYTES
+            }
 
     def _check_sessions(self) -> None:
         expiries = {}

@@ -3,6 +3,7 @@
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.jobs.etag import etag_of
 from tests.unit.state.support.machines import Node, create_command
@@ -15,7 +16,8 @@ def etag(node: Node, job: int) -> str:
     if row[rows.JOB_SCHEDULE] != bytes(4):
         schedule = stored["schedules"][row[rows.JOB_SCHEDULE]][rows.SCHEDULE.size :]
         every_ms = command_pb2.Schedule.FromString(schedule).every_ms
-    return etag_of(row, stored["payloads"].get(keys.pack_id(job), b""), every_ms)
+    payload = stored["payloads"].get(keys.pack_id(job), b"")
+    return etag_of(row, keys.digest_key((payload,)) if len(payload) > SMALL_PAYLOAD_MAX_BYTES else payload, every_ms)
 
 
 def update(

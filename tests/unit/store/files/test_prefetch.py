@@ -51,6 +51,12 @@ class Disk:
         self._prefetcher.for_later("payloads", arrays.ints(jobs))
         return self._leaves()
 
+    def overflow_pages_for(self, jobs: list[int]) -> list[bytes]:
+        self._pages = []
+        with self.writer.prefetching("payloads", arrays.ints(jobs)):
+            self.read_bytes += 1 << 20
+        return [page for page in self._pages if page[10] not in (1, 2)]
+
     def _leaves(self) -> list[bytes]:
         # The eleventh byte is the kind of page.
         return [page for page in self._pages if page[10] == 2]
@@ -75,6 +81,17 @@ def test_the_leaves_of_the_keys_are_prefetched_and_no_others(disk: Disk, among: 
     found = [{job for job in jobs if value_of(job) in leaf} for leaf in disk.leaves_for([1, 10**12, *jobs])]
     assert all(found)
     assert set().union(*found) == set(jobs)
+
+
+def test_only_the_first_page_of_a_large_value_is_prefetched(disk: Disk) -> None:
+    large = STORED[::300]
+    for job in large:
+        disk.writer.put(disk.store.tables.payloads, keys.pack_id(job), value_of(job) + bytes(3 * PAGE_BYTES))
+    disk.store.commit()
+    jobs = [1, *large[::2], STORED[7]]
+    assert not disk.overflow_pages_for(jobs)
+    found = [re.findall(rb"<(\d+)>", page) for page in disk.overflow_pages_for(jobs)]
+    assert found == [[b"%d" % job] for job in large[::2]]
 
 
 def test_prefetching_lasts_while_batches_read_from_the_disk(disk: Disk) -> None:
