@@ -21,6 +21,8 @@ RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_5
+# A node that can run this level accepts a snapshot whose size and hash come last, whatever the cluster's level.
+SINGLE_PASS_SNAPSHOTS = LEVEL_5
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 

@@ -229,7 +229,7 @@ class SnapshotSender:
 
 
 def _takes_single_pass(release: Release | None) -> bool:
-    return release is not None and release.highest >= levels.LEVEL_5
+    return release is not None and release.highest >= levels.SINGLE_PASS_SNAPSHOTS
 
 
 def _end(chunk: SnapshotChunk) -> int:
