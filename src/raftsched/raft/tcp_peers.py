@@ -527,6 +527,8 @@ class TcpPeers(PeerTransport):
             # If the peer was a guest, the outbound connection to it must be closed too.
             self._sync_connections()
             return
+        if not messages:
+            self.on_receiving(number)
         for message in messages:
             if self._inbound.get(number) is not inbound:
                 # Handling the previous message from this read removed the peer from the membership, which closed this
