@@ -28,13 +28,13 @@ def due_jobs(directory: Path, size: int) -> Iterator[str]:
 
 def payloads(directory: Path, size: int) -> Iterator[str]:
     """Creates and runs `size` one-off jobs with payloads of the maximum size."""
-    needed_bytes = 1.25 * size * limits.PAYLOAD_MAX_BYTES
+    needed_bytes = 1.25 * size * limits.SMALL_PAYLOAD_MAX_BYTES
     if shutil.disk_usage(directory).free < needed_bytes:
         raise SystemExit(
             f"the payloads need {needed_bytes / 1e9:.0f} GB in {directory}; choose another disk with --data"
         )
     with _opened(directory) as bench:
-        yield from _create_and_drain(bench, size, PAYLOADS_PER_BATCH, os.urandom(limits.PAYLOAD_MAX_BYTES))
+        yield from _create_and_drain(bench, size, PAYLOADS_PER_BATCH, os.urandom(limits.SMALL_PAYLOAD_MAX_BYTES))
 
 
 def history(directory: Path, size: int) -> Iterator[str]:

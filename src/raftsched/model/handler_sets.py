@@ -13,19 +13,24 @@ DIGEST_BYTES = 16
 class HandlerSet:
     """The handlers in `names` or, with `all_but`, all other handlers.
 
-    With a `namespace`, the set matches only executions of that namespace. Sets are immutable and are compared by
-    digest, in constant time.
+    With a `namespace`, the set matches only executions of that namespace. Without `takes_large`, it matches none with a
+    large payload. Sets are immutable and are compared by digest, in constant time.
     """
 
-    __slots__ = ("all_but", "digest", "names", "namespace")
+    __slots__ = ("all_but", "digest", "names", "namespace", "takes_large")
 
-    def __init__(self, names: Iterable[str], *, all_but: bool = False, namespace: str = "") -> None:
+    def __init__(
+        self, names: Iterable[str], *, all_but: bool = False, namespace: str = "", takes_large: bool = False
+    ) -> None:
         self.names = frozenset(names)
         self.all_but = all_but
         self.namespace = namespace
+        self.takes_large = takes_large
         content = bytes((all_but,)) + "\0".join(sorted(self.names)).encode()
         if namespace:
             content = b"\2" + namespace.encode() + content
+        if takes_large:
+            content = b"\3" + content
         self.digest = hashlib.blake2b(content, digest_size=DIGEST_BYTES).digest()
 
     def __eq__(self, other: object) -> bool:
@@ -37,8 +42,8 @@ class HandlerSet:
     def __contains__(self, handler: str) -> bool:
         return (handler in self.names) != self.all_but
 
-    def takes(self, handler: str, namespace: str) -> bool:
-        return handler in self and self.serves(namespace)
+    def takes(self, handler: str, namespace: str, *, is_large: bool = False) -> bool:
+        return handler in self and self.serves(namespace) and (self.takes_large or not is_large)
 
     def serves(self, namespace: str) -> bool:
         return self.namespace in ("", namespace)
@@ -59,9 +64,12 @@ class UnservedReason(Enum):
     # The queue has workers, but their tokens restrict all of them to other namespaces.
     NAMESPACE = auto()
     HANDLER = auto()
+    LARGE_PAYLOAD = auto()
 
 
-def unserved_reason(worker_groups: Collection[HandlerSet], handler: str, namespace: str) -> UnservedReason | None:
+def unserved_reason(
+    worker_groups: Collection[HandlerSet], handler: str, namespace: str, *, is_large: bool = False
+) -> UnservedReason | None:
     """Returns why no worker of a queue can run the handler in the namespace, or None if a worker can.
 
     `worker_groups` has the distinct handler sets of the queue's workers. An empty `handler` or `namespace` means any.
@@ -70,7 +78,9 @@ def unserved_reason(worker_groups: Collection[HandlerSet], handler: str, namespa
         return UnservedReason.WORKER
     if not (serving := [group for group in worker_groups if not namespace or group.serves(namespace)]):
         return UnservedReason.NAMESPACE
-    return UnservedReason.HANDLER if handler and not any(handler in group for group in serving) else None
+    if not (able := [group for group in serving if not handler or handler in group]):
+        return UnservedReason.HANDLER
+    return UnservedReason.LARGE_PAYLOAD if is_large and not any(group.takes_large for group in able) else None
 
 
 def describe_unserved(reason: UnservedReason, queue: str, handler: str, namespace: str) -> str:
@@ -79,4 +89,5 @@ def describe_unserved(reason: UnservedReason, queue: str, handler: str, namespac
         UnservedReason.WORKER: f"no worker serves the queue {queue}",
         UnservedReason.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",
         UnservedReason.HANDLER: f"no worker of the queue {queue} has the handler {handler}",
+        UnservedReason.LARGE_PAYLOAD: f"no worker of the queue {queue} accepts payloads above 256 KiB for {handler}",
     }[reason]

@@ -3,6 +3,8 @@
 The bounds on alerts and on grants are in `alerts.py` and `grants.py`.
 """
 
+from raftsched.model import levels
+
 SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
 HOUR_MS = 60 * MINUTE_MS
@@ -27,7 +29,9 @@ REQUEST_ID_MAX_LENGTH = 200
 WORKER_NAME_MAX_LENGTH = 200
 
 # A job's payload is an argument, not a data set: it goes through the log of every node.
-PAYLOAD_MAX_BYTES = 256 * 1024
+PAYLOAD_MAX_BYTES = 4 * 1024 * 1024
+# A payload above this size is *large*. It needs level 5, and a worker that accepts it.
+SMALL_PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
@@ -46,7 +50,9 @@ EDGES_MAX_COUNT = 50_000
 WORKFLOW_MAX_NODES = 10_000
 NODE_NAME_MAX_LENGTH = 100
 # A handler's result goes through the log of every node, as a payload does.
-RESULT_MAX_BYTES = 64 * 1024
+RESULT_MAX_BYTES = 4 * 1024 * 1024
+# The limit for the results of steps and dedup keys, and for all results below level 5.
+SMALL_RESULT_MAX_BYTES = 64 * 1024
 
 # The reason for a pause needs a sentence or two.
 PAUSE_NOTE_MAX_LENGTH = 500
@@ -206,3 +212,11 @@ UNHANDLED_AT_ONCE = 1_000
 SIGNALS_MAX = 100
 SIGNAL_NAME_MAX_LENGTH = 200
 SIGNAL_MAX_BYTES = 64 * 1024
+
+
+def payload_max_bytes(level: int) -> int:
+    return PAYLOAD_MAX_BYTES if level >= levels.LARGE_VALUES else SMALL_PAYLOAD_MAX_BYTES
+
+
+def result_max_bytes(level: int) -> int:
+    return RESULT_MAX_BYTES if level >= levels.LARGE_VALUES else SMALL_RESULT_MAX_BYTES

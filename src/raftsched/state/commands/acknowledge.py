@@ -37,7 +37,7 @@ _ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    blocks, reported = command.blocks[:], checked_results(command)
+    blocks, reported = command.blocks[:], checked_results(command, context.level)
     leased, positions, stale = reports.match(
         context,
         blocks,
@@ -115,7 +115,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         end_as_revoked(context, execution_key, execution_row)
 
 
-def checked_results(command: command_pb2.Ack) -> list[list[bytes]]:
+def checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported = [block.results[:] for block in command.blocks]
     for number, block in enumerate(command.blocks):
@@ -125,7 +125,7 @@ def checked_results(command: command_pb2.Ack) -> list[list[bytes]]:
         check_time_column(block.started_ms, f"{field}.started_ms", count)
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
         if reported[number]:
-            _check_results(reported[number], f"{field}.results", count)
+            _check_results(reported[number], f"{field}.results", count, limits.result_max_bytes(level))
         if len(block.result_encodings) not in (0, len(block.results)):
             raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
@@ -140,15 +140,15 @@ def check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
     check_total(total)
 
 
-def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
+def _check_results(results: Sequence[bytes], field: str, count: int, max_bytes: int) -> None:
     if len(results) != count:
         raise InvalidField(f"has {len(results)} results for {count} executions", field=field)
     longest = max(map(len, results))
-    if longest > limits.RESULT_MAX_BYTES:
+    if longest > max_bytes:
         raise InvalidField(
-            f"{longest:,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
+            f"{longest:,} bytes are too many; at most {max_bytes:,} are allowed",
             field=field,
-            limit=str(limits.RESULT_MAX_BYTES),
+            limit=str(max_bytes),
         )
 
 

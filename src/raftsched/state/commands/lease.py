@@ -15,7 +15,7 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
-from raftsched.model.limits import SESSION_QUEUES_MAX
+from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.granting import grant
@@ -124,7 +124,7 @@ class _Leasing:
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
         # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
         # execution would otherwise cost a whole command.
-        while not budget.is_spent and (chosen := self._take(ready, shares, limit)):
+        while not budget.is_spent and (chosen := self._take(ready, shares, limit, budget)):
             selection, (found, progress, _, _), owners = chosen
             if len(taken := _startable(context, found)) < len(found):
                 ready.limits_eased(list(selection.allowance.spent))
@@ -140,7 +140,7 @@ class _Leasing:
             context.writer.written_rows += _SELECTION_ROWS
 
     def _take(
-        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int
+        self, ready: ReadyQueue, shares: Sequence[command_pb2.LeaseShare], limit: int, budget: Budget
     ) -> tuple[Selection, Measured, Ints] | None:
         """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
         context = self._context
@@ -152,6 +152,10 @@ class _Leasing:
 
         while (selection := ready.select(self._queues, limit, handlers)).parts:
             measured, owners = allocated(selection.ids())
+            if not handlers.takes_large and _separate_large(context, ready, selection, measured.found):
+                if budget.is_spent:
+                    return None
+                continue
             if len(owners) == len(measured.found):
                 ready.take(selection)
                 return selection, measured, owners
@@ -187,6 +191,17 @@ class _Leasing:
         self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
         self.served.update(served.tolist())
         self._left -= len(taken)
+
+
+def _separate_large(context: ApplyContext, ready: ReadyQueue, selection: Selection, found: ExecutionBatch) -> bool:
+    """Returns whether the selection has large payloads. If so, undoes it, and moves those out of the worker's way."""
+    if not np.count_nonzero(is_large := found.payload_bytes > SMALL_PAYLOAD_MAX_BYTES):
+        return False
+    large = found.where(is_large)
+    ready.put_back(selection, _fetch(context, selection.ids_by_turn())["profile"])
+    ready.separate_large(large.ids, large["profile"], context.now_ms)
+    context.writer.written_rows += _SELECTION_ROWS + len(found)
+    return True
 
 
 def nothing(context: ApplyContext, session: int) -> Leased:

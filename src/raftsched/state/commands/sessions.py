@@ -85,7 +85,8 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     A worker may connect to several nodes, and each connection sends this command. Adding rather than replacing makes
     the result independent of their order. Raises InvalidField.
     """
-    if not command.handlers or any(
+    accepts_large = command.accepts_large_payloads and context.level >= levels.LARGE_VALUES
+    if not (command.handlers or accepts_large) or any(
         not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
     ):
         raise InvalidField(
@@ -97,8 +98,10 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
     if len(handlers.names) > limits.SESSION_HANDLERS_MAX:
         raise InvalidField(f"holds more than {limits.SESSION_HANDLERS_MAX:,} names", field="handlers")
-    if command.session in context.sessions and handlers != before:
+    if command.session in context.sessions and command.handlers and handlers != before:
         context.worker_groups.change(command.session, HandlersRow(handlers))
+    if command.session in context.sessions and accepts_large:
+        context.worker_groups.accept_large_payloads(command.session)
     return Done()
 
 

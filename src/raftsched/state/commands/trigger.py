@@ -6,7 +6,7 @@ The job's overlap policy applies to that run, unless the command sets `ignore_ov
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
-from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
+from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, REQUEST_ID_MAX_LENGTH, payload_max_bytes
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules import traces
@@ -30,8 +30,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
 
     Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused.
     """
-    if len(command.payload) > PAYLOAD_MAX_BYTES:
-        raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")
+    if len(command.payload) > (max_bytes := payload_max_bytes(context.level)):
+        raise InvalidField(f"is larger than {max_bytes} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
     packed_job, job_row = job_lookup.find(context, command.job)

@@ -36,7 +36,7 @@ Transition = Callable[[int, Sequence[Group]], bool]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    checked_results(command)
+    checked_results(command, context.level)
     stale: list[int] = []
     for block in command.blocks:
         positions = _LeaseBlockPositions(block.executions)

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import HandlerSet, describe_unserved, unserved_reason
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import awaited_spawns
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
@@ -27,7 +28,7 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
         return describe_job_ahead(key_holders.job_ahead(view, row.job))
     if row.status != ExecutionState.PENDING:
         return ""
-    reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)))
+    reason = _lack_of_workers(worker_groups_of, get_profile(view, keys.pack_small_id(row.profile)), row.payload_bytes)
     if reason or not suspicion.is_suspect(row.suspicion):
         return reason
     needed = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
@@ -40,7 +41,7 @@ def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord
     reason = execution_wait_reason(view, worker_groups_of, newest) if newest is not None else ""
     if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
         return describe_job_ahead(key_holders.job_ahead(view, job.id)) or _lack_of_workers(
-            worker_groups_of, job.profile
+            worker_groups_of, job.profile, job.row.payload_bytes
         )
     return reason
 
@@ -61,6 +62,7 @@ def describe_wait(view: View, execution: int, wait: Wait) -> str:
     )
 
 
-def _lack_of_workers(worker_groups_of: WorkerGroupsOf, profile: command_pb2.Profile) -> str:
-    lack = unserved_reason(worker_groups_of(profile.queue), profile.handler, profile.namespace)
+def _lack_of_workers(worker_groups_of: WorkerGroupsOf, profile: command_pb2.Profile, payload_bytes: int) -> str:
+    is_large = payload_bytes > SMALL_PAYLOAD_MAX_BYTES
+    lack = unserved_reason(worker_groups_of(profile.queue), profile.handler, profile.namespace, is_large=is_large)
     return describe_unserved(lack, profile.queue, profile.handler, profile.namespace) if lack else ""

@@ -17,7 +17,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
-from raftsched.store.queues.ready_blocks import LOWEST_RANK, READY
+from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK, READY
 
 # A lane with this many ready executions is *full*. While firing is behind, the due jobs of other lanes are then fired
 # first (dispatch/fire_ahead.py). A queue with a single lane does not reach this number while it has workers, because
@@ -65,7 +65,14 @@ class Runs(NamedTuple):
 
 def unpack_group(group: int) -> tuple[int, int, int, int]:
     """Returns the handler, the namespace, and the limit and rate of each concurrency key."""
-    return _GROUP.unpack(group.to_bytes(_GROUP.size))
+    handler, namespace, limit, rate = _GROUP.unpack(group.to_bytes(_GROUP.size))
+    return handler, namespace, limit & ~LARGE_LANE, rate
+
+
+def is_large(group: int) -> bool:
+    """Whether the lane group is one for large payloads; see `ReadyQueue.separate_large`."""
+    _, _, limit, _ = _GROUP.unpack(group.to_bytes(_GROUP.size))
+    return bool(limit & LARGE_LANE)
 
 
 def records_of(ids: Ints, columns: ProfileColumns) -> Records:

@@ -5,10 +5,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import filterfalse, islice
 
+import numpy as np
+
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import BORROWS
 from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
+from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.buckets import rate_of
@@ -24,7 +27,7 @@ from raftsched.state.scheduler.throttles import Throttles, Waiter
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.queues import lane_keys
-from raftsched.store.queues.ready_blocks import LOWEST_RANK
+from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK
 from raftsched.store.writer import Writer
 
 
@@ -62,6 +65,8 @@ class ReadyQueue:
         # The profile ids of the executions that `flush` will remove, and of those that it will then add.
         self._leaving: dict[int, int] = {}
         self._arriving: dict[int, int] = {}
+        # The executions whose live records have the flag LARGE_LANE.
+        self._large: set[int] = set()
 
     def _limits(self) -> Limits:
         return self._stats.limits.without_leases() if self.suspicion & BORROWS else self._stats.limits
@@ -72,7 +77,7 @@ class ReadyQueue:
         """Adds executions that become ready now, or that have been ready elsewhere since `since_ms`."""
         self._remove_leaving()
         columns = self._catalog.columns(profiles)
-        records, queues = lanes.records_of(ids, columns), sorted({traits.queue for traits in columns.counts})
+        records, queues = self._records_of(ids, columns), sorted({traits.queue for traits in columns.counts})
         handles = []
         for queue in queues:
             own = records.compress(records["queue"] == queue) if len(queues) > 1 else records
@@ -85,8 +90,26 @@ class ReadyQueue:
         elif queues:
             self._enter(records, handles[0])
 
+    def separate_large(self, ids: Ints, profiles: Ints, since_ms: int) -> None:
+        """Moves ready executions to lanes that only the workers which accept large payloads lease from.
+
+        That happens only when another worker meets them. Without such workers, a lane keeps the order of all sizes.
+        """
+        self._leaving.update(zip(ids.tolist(), profiles.tolist(), strict=True))
+        self._remove_leaving()
+        self._large.update(ids.tolist())
+        self.add(ids, profiles, since_ms)
+
+    def _records_of(self, ids: Ints, columns: ProfileColumns) -> Records:
+        records = lanes.records_of(ids, columns)
+        if self._large:
+            flags = arrays.ints([LARGE_LANE * (execution in self._large) for execution in ids.tolist()])
+            records["concurrency_limit"] = columns["concurrency_limit"] | flags
+        return records
+
     def restore(self, records: Records, blocks: Ints) -> None:
         """Adds executions that `ReadyBlocks.load` has read."""
+        self._large.update(records["execution"][records["concurrency_limit"] >= LARGE_LANE].tolist())
         self._enter(records, blocks)
         for queue, count in arrays.counts_by_value(arrays.ints(records["queue"])).items():
             self._count(queue, count)
@@ -113,7 +136,7 @@ class ReadyQueue:
             return
         leaving, self._leaving = self._leaving, {}
         columns = self._catalog.columns(arrays.ints(list(leaving.values())))
-        for runs in lanes.divide(lanes.records_of(arrays.ints(list(leaving)), columns), 0):
+        for runs in lanes.divide(self._records_of(arrays.ints(list(leaving)), columns), 0):
             if (ready := self._queues.get(runs.queue, {}).get(runs.rank)) is None:
                 raise ImpossibleState("an execution is PENDING but not in the ready queue")
             entries = b"".join(map(ready.remove, runs.tenants, runs.lane_ids(), runs.entries))
@@ -156,12 +179,19 @@ class ReadyQueue:
         handler, namespace, concurrency_limit, rate = lanes.unpack_group(group)
         names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
         return LaneGroup(
-            group << KEY_BITS, *names, handler_slot(handler), concurrency_limit, rate_of(rate) if rate else None
+            group << KEY_BITS,
+            *names,
+            handler_slot(handler),
+            concurrency_limit,
+            rate_of(rate) if rate else None,
+            lanes.is_large(group),
         )
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:
         """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""
         self._blocks.release(queue, entries)
+        if self._large:
+            self._large.difference_update(np.frombuffer(entries, lanes.ENTRY)["execution"].tolist())
         self._count(queue, -len(entries) // ENTRY_BYTES)
         priorities = self._queues[queue]
         if not priorities[rank].tenants:
@@ -252,7 +282,7 @@ class ReadyQueue:
 
     def put_back(self, selection: Selection, profiles: Ints) -> None:
         """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""
-        records = lanes.records_of(selection.ids_by_turn(), self._catalog.columns(profiles))
+        records = self._records_of(selection.ids_by_turn(), self._catalog.columns(profiles))
         self._enter(records, selection.entries()["block"])
         self.limits_eased(list(selection.allowance.spent))
 
@@ -341,6 +371,11 @@ class ReadyQueue:
                 if group.handler == handler:
                     counts[keys.NAMESPACE, lanes.unpack_group(number)[1]] += group.count
         return counts
+
+    def large_groups(self, queue: str) -> list[LaneGroup]:
+        """Returns the lane groups that `separate_large` has filled in a queue."""
+        priorities = self._priorities(queue) if self._large else ()
+        return [group for _, ready in priorities for group in ready.groups.copy().values() if group.is_large]
 
     def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
         """Returns the queues' lanes with their counts, as they are at this call."""

@@ -45,6 +45,7 @@ class LaneGroup:
     # 0 if the lanes have no concurrency key.
     concurrency_limit: int
     rate: Rate | None
+    is_large: bool = False
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
@@ -137,7 +138,11 @@ class TenantQueues:
         if (found := self._foreign.get(handlers)) is None:
             if len(self._foreign) >= _CACHED_WORKER_GROUPS:
                 self._foreign.clear()
-            found = {group for group in self.groups.values() if not handlers.takes(group.handler, group.namespace)}
+            found = {
+                group
+                for group in self.groups.values()
+                if not handlers.takes(group.handler, group.namespace, is_large=group.is_large)
+            }
             self._foreign[handlers] = found
         return found
 

@@ -1,8 +1,8 @@
 """Tracks which handlers each open session has, and groups the sessions by them.
 
 A worker group is the set of sessions that serve one queue with the same handlers, and with the same namespace if they
-are restricted to one. The scheduler leases a group only executions that it can run. A session that has not named its
-handlers counts as having all of them.
+are restricted to one. Either all or none of them accept large payloads. The scheduler leases a group only executions
+that it can run. A session that has not named its handlers counts as having all of them.
 """
 
 from collections.abc import Collection, Mapping
@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.store import keys, rows
 from raftsched.store.jobs.declarations import with_prefix
-from raftsched.store.meta.meta_keys import META_SESSION_NAMESPACE
+from raftsched.store.meta.meta_keys import META_SESSION_LARGE, META_SESSION_NAMESPACE
 from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.store.writer import Writer
 
@@ -33,10 +33,12 @@ class WorkerGroups:
         self._sessions = sessions
         # A copy of the table `session_handlers`. A session without a row accepts any handler.
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
-        # For each session that is restricted to one namespace: its handlers, with that restriction added.
-        self._restricted: dict[int, HandlerSet] = {}
+        # For each session that is restricted to one namespace or accepts large payloads: its handlers, with that added.
+        self._qualified: dict[int, HandlerSet] = {}
         for key, namespace in with_prefix(writer, writer.tables.meta, META_SESSION_NAMESPACE):
-            self._restrict(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
+            self._qualify(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
+        for key, _ in with_prefix(writer, writer.tables.meta, META_SESSION_LARGE):
+            self._qualify(keys.unpack_id(key.removeprefix(META_SESSION_LARGE)), takes_large=True)
         # The sessions by queue and handlers. Invariant: no inner dict or set is empty.
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
         # Caches the results of `newest`. It is cleared whenever a session joins or leaves.
@@ -78,12 +80,12 @@ class WorkerGroups:
         return self._rows.get(session, _ANY)
 
     def handlers_of(self, session: int) -> HandlerSet:
-        return self._restricted.get(session) or self.row_of(session).handlers
+        return self._qualified.get(session) or self.row_of(session).handlers
 
     def restrict_to_namespace(self, session: int, namespace: str) -> None:
         """Restricts a session to the executions of one namespace. Call it before `join`."""
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
-        self._restrict(session, namespace)
+        self._qualify(session, namespace)
 
     def restrict_joined(self, session: int, namespace: str) -> None:
         """Like `restrict_to_namespace`, for a session that has already joined its groups. It keeps its handlers."""
@@ -92,9 +94,21 @@ class WorkerGroups:
         self.restrict_to_namespace(session, namespace)
         self._join_with(session, row)
 
-    def _restrict(self, session: int, namespace: str) -> None:
-        named = self.row_of(session).handlers
-        self._restricted[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
+    def accept_large_payloads(self, session: int) -> None:
+        """Lets a session that has joined its groups lease large payloads."""
+        row = self._rows.get(session)
+        self._leave(session)
+        self._writer.put(self._writer.tables.meta, META_SESSION_LARGE + keys.pack_id(session), b"")
+        self._qualify(session, takes_large=True)
+        self._join_with(session, row)
+
+    def _qualify(self, session: int, namespace: str = "", *, takes_large: bool = False) -> None:
+        """Rebuilds the session's item of `_qualified`. An argument that is not given keeps its value."""
+        named, before = self.row_of(session).handlers, self.handlers_of(session)
+        namespace, takes_large = namespace or before.namespace, takes_large or before.takes_large
+        self._qualified[session] = HandlerSet(
+            named.names, all_but=named.all_but, namespace=namespace, takes_large=takes_large
+        )
 
     def join(self, session: int) -> None:
         """Adds a newly opened session to the worker group of each of its queues."""
@@ -108,7 +122,10 @@ class WorkerGroups:
         Call it while the session is still listed as open.
         """
         self._leave(session)
-        if self._restricted.pop(session, None) is not None:
+        handlers = self._qualified.pop(session, ANY_HANDLER)
+        if handlers.takes_large:
+            self._writer.delete(self._writer.tables.meta, META_SESSION_LARGE + keys.pack_id(session))
+        if handlers.namespace:
             self._writer.delete(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session))
 
     def _leave(self, session: int) -> None:
@@ -133,6 +150,6 @@ class WorkerGroups:
         if row is not None:
             self._rows[session] = row
             self._writer.put(self._table, keys.pack_id(session), row.pack())
-        if session in self._restricted:
-            self._restrict(session, self._restricted[session].namespace)
+        if session in self._qualified:
+            self._qualify(session)
         self.join(session)

@@ -37,6 +37,8 @@ READY = np.dtype(
     ]
 )
 LOWEST_RANK = 255
+# From level 5 on, this flag in `concurrency_limit` puts an execution into a lane for large payloads.
+LARGE_LANE = 1 << 31
 BLOCK_HEAD = struct.Struct(">QIB")
 CURSOR_KEY = struct.Struct(f">BIB{DIGEST_BYTES}sq")
 CURSOR_BYTES = 20

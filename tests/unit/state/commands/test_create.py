@@ -186,7 +186,7 @@ def garbled(part: str) -> command_pb2.CreateJobs:
         bad(schedule=1),
         bad(due_ms=-1),
         bad(due_ms=1 << 62),
-        bad(payload=bytes(256 * 1024 + 1)),
+        bad(payload=bytes(4 * 1024 * 1024 + 1)),
         bad(name="n" * 201),
         create_command(labels={"k" * 256: "v"}),
         create_command(labels={"k": "v" * 65_536}),

@@ -92,7 +92,7 @@ def test_a_cancelled_job_cannot_be_triggered(node: Node) -> None:
     node.do(command_pb2.CancelJob(job=job))
     node.refused(JobStateForbids, trigger(job))
     node.refused(JobNotFound, trigger(7))
-    node.refused(InvalidField, trigger(job, payload=bytes(256 * 1024 + 1)))
+    node.refused(InvalidField, trigger(job, payload=bytes(4 * 1024 * 1024 + 1)))
 
 
 def test_a_trigger_of_a_running_job_with_the_skip_policy_is_recorded_as_skipped(node: Node) -> None:

@@ -168,9 +168,8 @@ def check_jobs(
         for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
             if due_ms >= ends_ms[schedule]:
                 raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
-    sizes = list(map(len, jobs.payloads))
-    too_large = f"is larger than {limits.PAYLOAD_MAX_BYTES} bytes"
-    _check_each(sizes, lambda size: size <= limits.PAYLOAD_MAX_BYTES, too_large, "payload")
+    sizes, max_bytes = list(map(len, jobs.payloads)), limits.payload_max_bytes(context.level)
+    _check_each(sizes, lambda size: size <= max_bytes, f"is larger than {max_bytes} bytes", "payload")
     if not any(jobs.names):
         return {}
     _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")

@@ -6,6 +6,7 @@ handler or queue would strand its waiting executions and its replays, since no w
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -55,8 +56,9 @@ def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -
             context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]),
         )
         worker_groups = context.worker_groups.serving(own.message.queue)
+        is_large = rows.number_at(execution_row, rows.EXECUTION_PAYLOAD_BYTES) > SMALL_PAYLOAD_MAX_BYTES
         if status not in _WAITING or any(
-            handlers.takes(own.message.handler, own.message.namespace) for handlers in worker_groups
+            handlers.takes(own.message.handler, own.message.namespace, is_large=is_large) for handlers in worker_groups
         ):
             continue
         present = profile_for(context, job_row, execution_row)
