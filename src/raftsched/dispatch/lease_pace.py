@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from raftsched.dispatch.lease_planner import PAYLOAD_BYTES_LIMIT
 
+# A worker without receipts may also have kept gRPC's limit of 4 MiB for a message. The rest is for ids and settings.
+UNPACED_BYTES_LIMIT = 3 << 20
 SMALLEST_ALLOWANCE_BYTES = 32 * 1024
 # A receipt is requested once this many bytes were sent since the last request. That is below the smallest allowance
 # (the most bytes in flight), so a stream whose allowance is used up always has a receipt coming.
@@ -64,7 +66,7 @@ class LeasePace:
     def free_bytes(self) -> int:
         """The size limit for the next batch. At 0, the stream waits for a receipt."""
         if not self._has_receipts:
-            return PAYLOAD_BYTES_LIMIT
+            return UNPACED_BYTES_LIMIT
         free_bytes = self._allowance_bytes - self._sent_bytes + self._received_bytes
         return min(free_bytes, PAYLOAD_BYTES_LIMIT) if free_bytes >= self._allowance_bytes // _LEAST_FREE_DIVISOR else 0
 

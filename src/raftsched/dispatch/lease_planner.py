@@ -17,6 +17,7 @@ from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Leased, LeasedMany, Result
 from raftsched.store import keys
@@ -29,6 +30,8 @@ COMMANDS_AT_ONCE = 32
 STREAMS_AT_ONCE = 1_000
 # The most payload bytes that one command leases, since a lease reaches its worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
+# While the node sends this much in fragments, the groups that receive any of it get no further leases.
+MAX_SENDING_BYTES = 64 << 20
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
 # idle workers.
 MAX_FREE_CREDIT = 10_000
@@ -58,6 +61,10 @@ class Stream:
     # NameHandlers command that registers them is in flight.
     unnamed: frozenset[str]
     is_naming: bool = False
+    # Whether the Hello accepts large payloads. NameHandlers registers that too.
+    takes_large: bool = False
+    # Whether its latest lease had a large payload. It then gets no prefetch, so its slots bound the worker's memory.
+    had_large: bool = False
     # None while its handlers are being registered, and after it has closed.
     group: "Group | None" = None
     # Running totals from the start of the stream: the executions that the worker accepts, and those that it has got.
@@ -76,7 +83,7 @@ class Stream:
 
     @property
     def limit(self) -> int:
-        return min(self.credit_total - self.granted, self.size_limit)
+        return self.free_slots if self.had_large else min(self.credit_total - self.granted, self.size_limit)
 
     @property
     def free_slots(self) -> int:
@@ -125,6 +132,7 @@ class LeasePlanner:
     """
 
     _streams_at_once = STREAMS_AT_ONCE
+    _registers_large = True
 
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
@@ -140,6 +148,8 @@ class LeasePlanner:
         # The number of due jobs that are being created; see `expect`.
         self._to_fire = 0
         self._is_stopped = False
+        # The size of each lease that an open stream is sending in fragments.
+        self._sending_bytes: dict[Stream, int] = {}
         # The tokens of the latest leases that are not exclusive (`Leased.is_exclusive`).
         self.unhurried_tokens: OrderedDict[int, None] = OrderedDict()
         # When the latest exclusive lease was granted.
@@ -182,9 +192,12 @@ class LeasePlanner:
         handlers: frozenset[str] = frozenset(),
         *,
         uses_exchanges: bool = True,
+        takes_large: bool = False,
     ) -> None:
         """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
-        stream = Stream(session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers)
+        stream = Stream(
+            session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers, takes_large=takes_large
+        )
         self._streams[stream_id] = stream
         self._place(stream)
 
@@ -193,6 +206,7 @@ class LeasePlanner:
         if stream := self._streams.pop(stream_id, None):
             self.capacity -= stream.capacity
             stream.on_leased = None
+            self._sending_bytes.pop(stream, None)
             self._leave_group(stream)
 
     def credit(self, stream_id: int, total: int, prefetch: int = 0, *, withdraw: bool = False) -> None:
@@ -212,6 +226,15 @@ class LeasePlanner:
         """Bounds the stream's next lease. With 0 executions, nothing is leased."""
         if stream := self._streams.get(stream_id):
             stream.size_limit, stream.bytes_limit = min(executions, LEASE_LIMIT), size_bytes
+            self._update_availability(stream)
+
+    def note_sending(self, stream_id: int, size_bytes: int) -> None:
+        """Records the size of a lease that is sent in fragments, and 0 at its end. No lease may overtake it."""
+        if stream := self._streams.get(stream_id):
+            if size_bytes:
+                self._sending_bytes[stream] = size_bytes
+            else:
+                del self._sending_bytes[stream]
             self._update_availability(stream)
 
     def review_now(self) -> None:
@@ -309,6 +332,9 @@ class LeasePlanner:
         ready = self._machine.ready_by_queue
         awake = [one for one in self._awake if one.available and (one.expected or any(map(ready.get, one.queues)))]
         self._awake = dict.fromkeys(awake)
+        if self._sending_bytes and sum(self._sending_bytes.values()) >= MAX_SENDING_BYTES:
+            receiving = {stream.group for stream in self._sending_bytes}
+            awake = [one for one in awake if one not in receiving]
         return sorted(awake, key=attrgetter("served_s"))
 
     def _with_free_slots(self, groups: Sequence[Group]) -> dict[str, list[Group]]:
@@ -403,6 +429,7 @@ class LeasePlanner:
                 group.available.pop(stream, None)
             if leased:
                 stream.granted += len(leased.executions)
+                stream.had_large = has_large_payload(leased)
                 self._note_lease(leased)
                 stream.on_leased(leased)
             self._place(stream)
@@ -430,7 +457,7 @@ class LeasePlanner:
         """Call it after each change to the stream's credit, limits or group."""
         if (group := stream.group) is None:
             return
-        if stream.limit > 0:
+        if stream.limit > 0 and stream not in self._sending_bytes:
             group.available.setdefault(stream, self._clock.monotonic())
             self._awake[group] = None
         else:
@@ -445,12 +472,13 @@ class LeasePlanner:
     def _place(self, stream: Stream) -> None:
         """Puts an open stream into its group. If the state lacks its handlers, registers those first."""
         handlers = self._machine.handlers_of(stream.session)
-        if stream.unnamed:
-            if handlers.all_but or not handlers.has_all(stream.unnamed):
-                self._leave_group(stream)
-                self._name_handlers(stream)
-                return
-            stream.unnamed = frozenset()
+        lacks_names = stream.unnamed and (handlers.all_but or not handlers.has_all(stream.unnamed))
+        lacks_flag = stream.takes_large and not handlers.takes_large and self._registers_large
+        if lacks_names or lacks_flag:
+            self._leave_group(stream)
+            self._name_handlers(stream)
+            return
+        stream.unnamed = frozenset()
         self._join_group(stream, handlers)
 
     def _join_group(self, stream: Stream, handlers: HandlerSet) -> None:
@@ -485,7 +513,12 @@ class LeasePlanner:
         if not stream.is_naming:
             stream.is_naming = True
             named = command_pb2.NameHandlers(session=stream.session, handlers=sorted(stream.unnamed))
+            named.accepts_large_payloads = stream.takes_large
             self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
+
+
+def has_large_payload(leased: Leased) -> bool:
+    return bool(leased.payloads) and max(map(len, leased.payloads)) > SMALL_PAYLOAD_MAX_BYTES
 
 
 def leases_in(result: Result) -> Mapping[int, Leased]:

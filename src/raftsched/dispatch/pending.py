@@ -2,6 +2,9 @@
 
 Every command is idempotent, so a command without a result is simply proposed again, under the same request number,
 until its deadline. It runs on the core thread.
+
+A command waits in Raft's queue behind all earlier ones, even if it renews a session. So the *bulky* commands of callers
+and workers take turns in a window, which all other commands pass by.
 """
 
 import heapq
@@ -20,6 +23,15 @@ REPROPOSE_AFTER_S = 1.0
 # The command may be in an entry that this node has yet to apply, and a copy would put the node further behind. So a
 # retry also waits until the log is applied as far as it reached then. That is checked this often.
 RECHECK_S = 0.1
+# A command above this size is bulky. Its retries wait longer, by the time that it takes at the slowest rate.
+BULKY_BYTES = 256 << 10
+_SLOWEST_BYTES_PER_S = 500_000
+# The size of the bulky commands that are proposed at once, unless there is only one.
+BULKY_WINDOW_BYTES = 4 << 20
+# With this much waiting for the window, further commands are refused. Results get twice the room, and so go first.
+MAX_DEFERRED_BYTES = 48 << 20
+# A command waits for the window for at most this part of its timeout. The rest is for its commit.
+_DEFERRED_FRACTION = 0.5
 
 OnResult = Callable[[Result], None]
 Propose = Callable[[bytes, int], None]
@@ -73,17 +85,27 @@ class PendingTable:
         # A min-heap of (time, request), with the earlier of each waiter's retry and deadline. The items of finished
         # waiters are dropped when they reach the top.
         self._alarms: list[tuple[float, int]] = []
+        # By request: the sizes of the bulky commands in the window, and of those that wait for it, oldest first.
+        self._in_window: dict[int, int] = {}
+        self._deferred: dict[int, int] = {}
 
     def __len__(self) -> int:
         return len(self._waiters)
 
     def submit(
-        self, command: command_pb2.Command, ops: int, on_result: OnResult, *, now_s: float, timeout_s: float
+        self,
+        command: command_pb2.Command,
+        ops: int,
+        on_result: OnResult,
+        *,
+        now_s: float,
+        timeout_s: float,
+        may_defer: bool = False,
     ) -> None:
         """Proposes `command`, and calls `on_result` once with its result or with `Rejected`.
 
         `ops` is the command's size in operations, for batching. `now_s` is the monotonic clock. The command is rejected
-        at once if the table is full or the replica refuses it.
+        at once if the table is full or the replica refuses it. With `may_defer`, a bulky command uses the window.
         """
         if len(self._waiters) >= MAX_PENDING:
             on_result(Rejected(TooManyRequests()))
@@ -94,13 +116,34 @@ class PendingTable:
         command.request = request
         waiter = _Waiter(command.SerializeToString(), ops, on_result, now_s + timeout_s, now_s, False)
         self._waiters[request] = waiter
-        self._try_propose(request, waiter, now_s)
+        if not may_defer or len(waiter.data) <= BULKY_BYTES:
+            self._try_propose(request, waiter, now_s)
+        elif sum(self._deferred.values()) >= MAX_DEFERRED_BYTES * (2 if command.HasField("ack") else 1):
+            self._refuse_bulky(request)
+        else:
+            self._deferred[request] = len(waiter.data)
+            self._set_alarm(request, waiter, now_s + timeout_s * _DEFERRED_FRACTION)
+            self._fill_window(now_s)
+
+    def _fill_window(self, now_s: float) -> None:
+        while self._deferred:
+            request, size_bytes = next(iter(self._deferred.items()))
+            if self._in_window and sum(self._in_window.values()) + size_bytes > BULKY_WINDOW_BYTES:
+                return
+            self._in_window[request] = self._deferred.pop(request)
+            self._try_propose(request, self._waiters[request], now_s)
+
+    def _refuse_bulky(self, request: int) -> None:
+        self.resolve(request, Rejected(TooManyRequests("This node gets more data than it can replicate; try again.")))
 
     def resolve(self, request: int, result: Result) -> bool:
         """Passes a result to its waiter. Returns False if there is no such waiter, or none any more."""
         waiter = self._waiters.pop(request, None)
         if waiter is None:
             return False
+        if len(waiter.data) > BULKY_BYTES:
+            self._in_window.pop(request, None)
+            self._deferred.pop(request, None)
         waiter.on_result(result)
         return True
 
@@ -109,11 +152,13 @@ class PendingTable:
         return self._first_request <= request < self._next_request
 
     def poll(self, now_s: float) -> float | None:
-        """Retries commands without a result, and fails overdue ones.
+        """Fills the window, retries commands without a result, and fails overdue ones.
 
         Returns the monotonic time of the next call, or None.
         """
         while self._alarms:
+            if self._deferred:
+                self._fill_window(now_s)
             alarm_s, request = self._alarms[0]
             waiter = self._waiters.get(request)
             if waiter is not None and alarm_s > now_s:
@@ -121,7 +166,9 @@ class PendingTable:
             heapq.heappop(self._alarms)
             if waiter is None:
                 continue
-            if waiter.deadline_s <= now_s:
+            if request in self._deferred:
+                self._refuse_bulky(request)
+            elif waiter.deadline_s <= now_s:
                 error = OutcomeUnknown() if waiter.proposed else NoQuorum()
                 self.resolve(request, Rejected(error))
             elif waiter.retry_s <= now_s:
@@ -134,7 +181,8 @@ class PendingTable:
         Call it when the leader changes, as the old one may have dropped them.
         """
         for request, waiter in list(self._waiters.items()):
-            self._try_propose(request, waiter, now_s)
+            if request not in self._deferred:
+                self._try_propose(request, waiter, now_s)
 
     def fail_all(self, error: RaftschedError) -> None:
         """Fails every waiter at shutdown: with `error` if its command was never proposed, else with OutcomeUnknown."""
@@ -161,7 +209,7 @@ class PendingTable:
                 self.resolve(request, Rejected(error))
                 return
         waiter.retry_index = None
-        self._set_alarm(request, waiter, now_s + REPROPOSE_AFTER_S)
+        self._set_alarm(request, waiter, now_s + REPROPOSE_AFTER_S + len(waiter.data) // _SLOWEST_BYTES_PER_S)
 
     def _set_alarm(self, request: int, waiter: _Waiter, retry_s: float) -> None:
         waiter.retry_s = retry_s

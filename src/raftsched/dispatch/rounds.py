@@ -17,6 +17,7 @@ from functools import partial
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.load import FEW_STREAMS, Load, grace_ms
 from raftsched.dispatch.merging import MERGED_AT_ONCE, as_create_many, merge
+from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands.create_many import is_single
@@ -45,6 +46,8 @@ DEFERRAL_FRACTION = 0.25
 LONGEST_DEFERRAL_S = 0.1
 # Reports that are due this soon join a round that begins anyway.
 EARLY_S = 0.005
+# The operations that may have a large payload or result.
+_MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children")
 
 
 @dataclass(slots=True, eq=False)
@@ -100,10 +103,15 @@ class Rounds:
         """
         command = proposal.command
         operation = command.WhichOneof("op") or ""
-        if operation == "create_jobs" and not command.HasField("naming") and is_single(command.create_jobs):
-            return self.add(as_create_many(proposal), timeout_s)
-        if operation not in MERGED_AT_ONCE:
+        is_send = operation == "create_jobs" and not command.HasField("naming") and is_single(command.create_jobs)
+        if not is_send and operation not in MERGED_AT_ONCE:
             return False
+        if operation in _MAY_BE_BULKY and command.ByteSize() > BULKY_BYTES:
+            # It would delay the round's heartbeats. But it must not overtake earlier commands, such as its notes.
+            self.flush()
+            return False
+        if is_send:
+            return self.add(as_create_many(proposal), timeout_s)
         if operation == "create_many":
             self._expect(proposal)
             self._creates_deadline_s = max(self._creates_deadline_s, self._clock.monotonic() + timeout_s)

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
+from raftsched.dispatch.fragments import UploadBudget
 from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
@@ -67,6 +68,7 @@ class WorkerHub:
         """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
         self._relay = relay
         self.failure_log = FailureLog()
+        self.upload_budget = UploadBudget()
         # A stream holds this while it opens a session. Joining one needs no command, and is never delayed.
         self.admission = asyncio.Semaphore(OPENED_AT_ONCE)
         # By session: its streams to this node, oldest first. Invariant: no list is empty.

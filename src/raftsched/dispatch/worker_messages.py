@@ -99,10 +99,10 @@ def _encode_tenant(tenant: str) -> bytes:
     return worker_pb2.JobKind(tenant=tenant).SerializeToString()
 
 
-def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
+def ack_commands(ack: worker_pb2.Ack, max_bytes: int = RESULT_MAX_BYTES) -> list[tuple[command_pb2.Command, int]]:
     """Returns the commands for an Ack message. Raises ProtocolViolation, which names the invalid field.
 
-    An execution whose result is too large fails permanently, and the others succeed.
+    An execution whose result has more than `max_bytes` fails permanently, and the others succeed.
     """
     _check_items(len(ack.leases), "ack.leases")
     command = command_pb2.Command()
@@ -113,8 +113,8 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
         ids, started_ms, ended_ms, results, encodings = _checked_columns(completed, number)
         items = _check_items(items + len(ids), "ack.leases")
         size_bytes = len(b"".join(results))
-        if size_bytes > RESULT_MAX_BYTES and max(map(len, results)) > RESULT_MAX_BYTES:
-            fitting = _without_too_large(completed, too_large)
+        if size_bytes > max_bytes and max(map(len, results)) > max_bytes:
+            fitting = _without_too_large(completed, too_large, max_bytes)
             ids, started_ms, ended_ms, results, encodings = _checked_columns(fitting, number)
             size_bytes = sum(map(len, results))
         result_bytes += size_bytes
@@ -165,12 +165,14 @@ def _packed_encodings(encodings: Sequence[int]) -> bytes:
     )
 
 
-def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fail) -> worker_pb2.Completed:
+def _without_too_large(
+    completed: worker_pb2.Completed, too_large: worker_pb2.Fail, max_bytes: int
+) -> worker_pb2.Completed:
     """Returns the executions whose results fit, and adds a failure to `too_large` for each other one."""
     fitting = worker_pb2.Completed(token=completed.token)
     columns = (completed.execution_ids, completed.started_ms, completed.ended_ms, completed.results)
     for at, (execution, started_ms, ended_ms, result) in enumerate(zip(*columns, strict=True)):
-        if len(result) <= RESULT_MAX_BYTES:
+        if len(result) <= max_bytes:
             fitting.execution_ids.append(execution)
             fitting.started_ms.append(started_ms)
             fitting.ended_ms.append(ended_ms)
@@ -182,7 +184,7 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
                 execution_id=execution,
                 started_ms=started_ms,
                 ended_ms=ended_ms,
-                error=f"the handler returned {len(result):,} bytes; a result has at most {RESULT_MAX_BYTES:,}: store it"
+                error=f"the handler returned {len(result):,} bytes; a result has at most {max_bytes:,}: store it"
                 " elsewhere, and return its location",
                 error_class=RESULT_TOO_LARGE,
                 permanent=True,

@@ -14,7 +14,9 @@ from functools import partial
 from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.earlier.reports import REPORTS, Reports
+from raftsched.dispatch.fragments import Download, Upload
 from raftsched.dispatch.lease_pace import LeasePace
+from raftsched.dispatch.lease_planner import has_large_payload
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
@@ -26,6 +28,7 @@ from raftsched.dispatch.worker_messages import (
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
 from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
+from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
 from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened
@@ -59,6 +62,8 @@ MAX_RELEASED_AGAIN = 256
 RELEASE_DROPPED_AFTER_S = 5.0
 # How many of its latest lease tokens a stream remembers, for `has_carried`.
 REMEMBERED_TOKENS = 256
+# The timeout of a worker's command, and that of an Ack which came in fragments and would be costly to send again.
+_TIMEOUT_S, _UPLOADED_TIMEOUT_S = 5.0, 60.0
 
 P = ParamSpec("P")
 
@@ -93,7 +98,9 @@ class StreamCore(Protocol):
     @property
     def machine(self) -> Machine: ...
 
-    def submit_on_core(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+    def submit_on_core(
+        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
+    ) -> None:
         """Proposes a command, and calls `on_result` on the event loop. It is called on the core thread."""
         ...
 
@@ -164,6 +171,12 @@ class WorkerStream:
         # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
         # exchanges.
         self._known_settings: dict[bytes, int] | None = None
+        # The lease and the Ack that travel in fragments, if the worker uses those.
+        self._uses_fragments = False
+        self._download: Download | None = None
+        self._upload: Upload | None = None
+        # False once the worker can send no more messages.
+        self._is_reading = True
         # Whether `next_message` has reached the end of the stream.
         self._has_ended = False
         self._now_s = asyncio.get_running_loop().time
@@ -243,7 +256,12 @@ class WorkerStream:
         settings = self._settings
         self._pace = LeasePace(settings.heartbeat_interval_ms / 1000, has_receipts=hello.sends_receipts)
         self._known_settings = {} if hello.uses_exchanges else None
-        add = partial(self._core.rounds.planner.open, uses_exchanges=hello.uses_exchanges)
+        self._uses_fragments = hello.uses_fragments
+        add = partial(
+            self._core.rounds.planner.open,
+            uses_exchanges=hello.uses_exchanges,
+            takes_large=hello.accepts_large_payloads,
+        )
         self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
         self._core.post(self._limit_size)
         welcome = worker_pb2.Welcome(
@@ -254,6 +272,7 @@ class WorkerStream:
             started_after_ms=settings.started_after_ms,
             cluster_id=settings.cluster_id,
             uses_exchanges=hello.uses_exchanges,
+            uses_fragments=hello.uses_fragments,
         )
         self.send(worker_pb2.ServerMessage(welcome=welcome))
         if self._draining:
@@ -309,13 +328,16 @@ class WorkerStream:
         return result.session
 
     async def wait_until_idle(self) -> None:
-        """Returns once none of the worker's messages is waiting for the quorum."""
+        """Returns once none of the worker's messages is waiting for the quorum. Call it after the last one."""
+        self._abandon_download()
         await self._idle.wait()
 
     def closed(self) -> None:
         """Cleans up after the connection has closed. The leases stay with the session."""
         if self.session:
             self._hub.remove(self)
+            self._abandon_download()
+            self._end_upload()
             self._core.post(lambda: self._core.rounds.planner.close(self._id))
             logger.info("worker disconnected", extra={"worker": self.worker, "session": self.session})
 
@@ -352,12 +374,7 @@ class WorkerStream:
     def _handle_part(self, message: worker_pb2.WorkerMessage) -> None:
         kind = message.WhichOneof("message")
         if kind == "ack":
-            notes = self._reports.note_commands(message.ack.notes, "ack.notes")
-            ends = ack_commands(message.ack) if message.ack.leases or not notes else []
-            self._submit_results(notes + ends, message.ack.sequence)
-            if execution_log.isEnabledFor(logging.DEBUG):
-                for completed in message.ack.leases:
-                    self._log_executions("acknowledged", completed.token, completed.execution_ids)
+            self._ack(message.ack)
         elif kind == "credit":
             self._credit(message.credit)
         elif kind == "fail":
@@ -375,7 +392,15 @@ class WorkerStream:
             self._cancel_answer(message.cancel_answer)
         elif kind == "receipt":
             self._for_core.append(partial(self._on_receipt, message.receipt.token, self._now_s()))
-        elif kind == "goodbye":
+        elif kind == "fragment":
+            self._continue_upload(message.fragment)
+        elif kind == "fragment_receipt":
+            self._continue_download()
+        else:
+            self._handle_rare(message, kind)
+
+    def _handle_rare(self, message: worker_pb2.WorkerMessage, kind: str | None) -> None:
+        if kind == "goodbye":
             close = command_pb2.CloseSession(session=self.session, all_reported=message.goodbye.all_reported)
             self._submit(command_pb2.Command(close_session=close), 1, lambda _result: self.end())
         elif kind == "hello":
@@ -384,6 +409,43 @@ class WorkerStream:
             raise ProtocolViolation("an exchange cannot contain another", field="exchange.messages")
         else:
             raise ProtocolViolation("the message is empty or of a kind this node does not know", field="message")
+
+    def _ack(self, ack: worker_pb2.Ack, *, is_uploaded: bool = False) -> None:
+        notes = self._reports.note_commands(ack.notes, "ack.notes")
+        # The lease may come from a node that has applied the rise of the level, while this one has not.
+        max_bytes = RESULT_MAX_BYTES if is_uploaded or self._reports.allows_large_results else SMALL_RESULT_MAX_BYTES
+        ends = ack_commands(ack, max_bytes) if ack.leases or not notes else []
+        self._submit_results(notes + ends, ack.sequence, is_uploaded=is_uploaded)
+        if execution_log.isEnabledFor(logging.DEBUG):
+            for completed in ack.leases:
+                self._log_executions("acknowledged", completed.token, completed.execution_ids)
+
+    def _continue_upload(self, fragment: worker_pb2.Fragment) -> None:
+        if self._upload is None:
+            interval_s = self._settings.heartbeat_interval_ms / 1000
+            self._upload = Upload(fragment, self._hub.upload_budget, self.send, interval_s)
+        elif (ack := self._upload.add(fragment)) is not None:
+            self._ack(ack, is_uploaded=True)
+
+    def _end_upload(self) -> None:
+        if self._upload is not None:
+            self._upload.end()
+            self._upload = None
+
+    def _continue_download(self) -> None:
+        if self._download is None:
+            raise ProtocolViolation("no fragment awaits a receipt", field="fragment_receipt")
+        if self._download.unsent:
+            self.send(self._download.next_fragment())
+        else:
+            self._download = None
+            self._for_core.append(partial(self._core.rounds.planner.note_sending, self._id, 0))
+
+    def _abandon_download(self) -> None:
+        """Releases a lease that cannot arrive any more, so that it does not count as lost."""
+        download, self._download, self._is_reading = self._download, None, False
+        if download is not None and download.unsent:
+            self._release(*release_command(worker_pb2.Release(leases=[download.lease])))
 
     def written(self) -> None:
         """Records that a message was written, and passes on deferred credit once the send queue is short."""
@@ -429,10 +491,14 @@ class WorkerStream:
 
         return on_done
 
-    def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+    def _submit(
+        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float = _TIMEOUT_S
+    ) -> None:
         if self._grant is not None:
             command.session = self.session
-        self._for_core.append(partial(self._core.submit_on_core, command, ops, self._track_in_flight(on_result)))
+        self._for_core.append(
+            partial(self._core.submit_on_core, command, ops, self._track_in_flight(on_result), timeout_s)
+        )
 
     def _credit(self, credit: worker_pb2.Credit) -> None:
         if credit.withdraw:
@@ -452,6 +518,8 @@ class WorkerStream:
         parts: Sequence[tuple[command_pb2.Command, int]],
         sequence: int,
         watched: Sequence[worker_pb2.Failure] = (),
+        *,
+        is_uploaded: bool = False,
     ) -> None:
         """Proposes the commands of one Ack or Fail message, and sends a single Confirm once all have a result.
 
@@ -471,6 +539,8 @@ class WorkerStream:
                 confirm.retry = True
             if waiting or self._refusal is not None:
                 return
+            if is_uploaded:
+                self._end_upload()
             if confirm.retry:
                 # A command for the worker's report has failed, so this Confirm asks the worker to resend the whole
                 # report. The stale results, whose lease had ended, are left for the Confirm of that retry to list.
@@ -481,7 +551,7 @@ class WorkerStream:
                 self.send(worker_pb2.ServerMessage(confirm=confirm))
 
         for part, part_ops in parts:
-            self._submit(part, part_ops, on_result)
+            self._submit(part, part_ops, on_result, _UPLOADED_TIMEOUT_S if is_uploaded else _TIMEOUT_S)
         self._for_core.append(partial(self._core.rounds.note_busy, self._id))
 
     def _confirm_with_dead_letters(self, confirm: worker_pb2.Confirm, watched: Sequence[worker_pb2.Failure]) -> None:
@@ -569,10 +639,14 @@ class WorkerStream:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
         message = lease_message(leased, self._known_settings)
         batch = message.lease_batch
-        batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), batch.ByteSize(), self._now_s())
+        batch.allows_large_results = self._reports.allows_large_results
+        size_bytes = batch.ByteSize()
+        batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), size_bytes, self._now_s())
+        if is_fragmented := size_bytes > SMALL_PAYLOAD_MAX_BYTES and self._uses_fragments and has_large_payload(leased):
+            self._core.rounds.planner.note_sending(self._id, size_bytes)
         self._limit_size()
         self._core.rounds.note_busy(self._id)
-        self._core.call_on_loop(partial(self._send_lease, leased, message))
+        self._core.call_on_loop(partial(self._send_lease, leased, message, is_fragmented))
 
     def _on_receipt(self, token: int, arrived_s: float) -> None:
         """Handles a worker's receipt for a batch, on the core thread."""
@@ -582,11 +656,18 @@ class WorkerStream:
     def _limit_size(self) -> None:
         self._core.rounds.planner.limit_size(self._id, *self._pace.limits())
 
-    def _send_lease(self, leased: Leased, message: worker_pb2.ServerMessage) -> None:
+    def _send_lease(self, leased: Leased, message: worker_pb2.ServerMessage, is_fragmented: bool) -> None:
         if execution_log.isEnabledFor(logging.DEBUG):
             self._log_executions("leased", leased.token, leased.executions, jobs=list(leased.jobs))
         self._tokens.append(leased.token)
-        self.send(message)
+        if not is_fragmented:
+            self.send(message)
+            return
+        self._download = Download(message, self._settings.heartbeat_interval_ms / 1000)
+        if self._is_reading:
+            self._continue_download()
+        else:
+            self._abandon_download()
 
 
 def _may_be_repeated(error: RaftschedError) -> bool:

@@ -38,7 +38,9 @@ class LoopOnlyCore:
         for proposal in self.rounds.planner.plan():
             self.loop_submitted(*proposal)
 
-    def submit_on_core(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+    def submit_on_core(
+        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], _timeout_s: float
+    ) -> None:
         self.submitted(command, ops, on_result)
 
     def post_for_round(self, call: Callable[[], None], *, is_heartbeat: bool) -> None:

@@ -4,8 +4,7 @@ from collections import deque
 
 import pytest
 
-from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
-from raftsched.dispatch.lease_planner import PAYLOAD_BYTES_LIMIT
+from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, UNPACED_BYTES_LIMIT, LeasePace
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import Setup, hello
@@ -13,12 +12,12 @@ from tests.unit.dispatch.stream_support import Setup, hello
 INTERVAL_S = 2.5
 
 
-@pytest.mark.parametrize(("size_bytes", "limit"), [(26, 580_749), (1_000, 15_099), (20 << 20, 1)])
+@pytest.mark.parametrize(("size_bytes", "limit"), [(26, 108_890), (1_000, 2_831), (20 << 20, 1)])
 def test_a_lease_asks_for_no_more_than_would_fit_at_the_latest_size(size_bytes: int, limit: int) -> None:
     pace = LeasePace(INTERVAL_S, has_receipts=False)
     pace.sent(1, 1, 100_000, 0.0)
     pace.sent(2, 2, 2 * size_bytes, 0.0)
-    assert pace.limits() == (limit, PAYLOAD_BYTES_LIMIT)
+    assert pace.limits() == (limit, UNPACED_BYTES_LIMIT)
 
 
 @pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])
@@ -50,7 +49,7 @@ async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: b
     await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))
     setup.core.plan()
     limit = submitted.commands[0].lease_many.shares[0].bytes_limit
-    assert limit == (SMALLEST_ALLOWANCE_BYTES if sends_receipts else PAYLOAD_BYTES_LIMIT)
+    assert limit == (SMALLEST_ALLOWANCE_BYTES if sends_receipts else UNPACED_BYTES_LIMIT)
     submitted.resolve(Leased(7, 9, [1], [1], [0], [1], [1], payloads=[bytes(100_000)]))
     assert setup.sent()[-1].lease_batch.wants_receipt is sends_receipts
     setup.core.plan()

@@ -144,3 +144,18 @@ def test_a_retry_waits_until_the_entries_that_may_have_the_command_are_applied()
     for now_s, copies in ((1.0, 1), (2.0, 1), (3.0, 2)):
         table.poll(now_s)
         assert len(proposed) == copies
+
+
+def test_bulky_commands_take_turns_and_others_pass_them(table: PendingTable, proposer: Proposer) -> None:
+    results: list[Result] = []
+    bulky = command_pb2.Command(trigger_job=command_pb2.TriggerJob(payload=bytes(pending.BULKY_WINDOW_BYTES)))
+    fitting = 1 + pending.MAX_DEFERRED_BYTES // pending.BULKY_WINDOW_BYTES
+    for command in [*[bulky] * (fitting + 1), tick()]:
+        table.submit(command, 1, results.append, now_s=0, timeout_s=10, may_defer=True)
+    assert isinstance(results.pop().error, TooManyRequests)
+    assert table.resolve(100, Done())
+    assert table.resolve(small := 101 + fitting, Done())
+    table.poll(0.1)
+    table.poll(5)
+    assert [command.request for command in proposer.proposed] == [100, small, 101]
+    assert [type(one.error) for one in results[2:]] == [TooManyRequests] * (fitting - 2)

@@ -13,6 +13,7 @@ class Reports(NamedTuple):
     fail_commands: Callable[[worker_pb2.Fail], list[tuple[Command, int]]]
     note_commands: Callable[[Sequence[worker_pb2.Note], str], list[tuple[Command, int]]]
     started_command: Callable[[worker_pb2.Started], tuple[Command, int]]
+    allows_large_results: bool
 
 
 def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
@@ -28,6 +29,7 @@ REPORTS = {
         fail_commands if level >= levels.FAILURE_BLOCKS else lambda fail: in_parts(*fail_command(fail)),
         note_commands if level >= levels.NOTES else lambda _notes, _field: [],
         started_command if level >= levels.START_TIME_PER_LEASE else _started_with_one_time,
+        level >= levels.LARGE_VALUES,
     )
     for level in levels.RELEASE_OF_LEVEL
 }

@@ -40,6 +40,7 @@ class _PlannerOfLevel4(LeasePlanner):
     """Proposes a Lease for each stream, which takes up to its whole limit before the next stream gets anything."""
 
     _streams_at_once = COMMANDS_AT_ONCE
+    _registers_large = False
 
     def _covered_by(self, _stream: Stream, limit: int) -> int:
         return limit
