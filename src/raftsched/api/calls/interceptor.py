@@ -25,6 +25,7 @@ from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
+from raftsched.api.calls.validate import STORE_ELSEWHERE
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (
     Code,
@@ -35,6 +36,7 @@ from raftsched.model.errors import (
     RaftschedError,
     TooManyRequests,
 )
+from raftsched.model.limits import PAYLOAD_MAX_BYTES
 
 # The access log has one line per failed call and, at DEBUG, per successful call. It has its own logger, so that
 # operators can change its level or destination.
@@ -43,6 +45,10 @@ log = logging.getLogger("raftsched.api.interceptor")
 
 # The limit on public unary calls in flight. It bounds memory use, since each call keeps its request in memory.
 MAX_CALLS = 2_000
+# The size limit of a request without a payload, and of one with the largest payload.
+MAX_OTHER_REQUEST_BYTES = 1 << 20
+MAX_JOB_REQUEST_BYTES = PAYLOAD_MAX_BYTES + MAX_OTHER_REQUEST_BYTES
+PAYLOAD_ADVICE = f"A payload may have {PAYLOAD_MAX_BYTES >> 20} MiB: {STORE_ELSEWHERE}, or send fewer jobs at once."
 # The first two requests may be as large as the transport allows (server.py). Their services then check the lower limit
 # on the size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
 MAX_REQUEST_BYTES = {
@@ -50,11 +56,16 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
     # An apply becomes many log entries, so this is the only limit on its total size.
     "/raftsched.v1.ApplyService/Apply": 16 << 20,
-    # The service applies a lower limit to the jobs in the request, with an error that states that limit.
-    "/raftsched.v1.ChildService/SpawnChildren": 2 << 20,
+    "/raftsched.v1.ApplyService/EnsureWorkflow": 16 << 20,
+    "/raftsched.v1.ApplyService/EnsureJob": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.ApplyService/SyncSchedules": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.ChildService/SpawnChildren": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.JobService/BulkCreateJobs": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.JobService/CreateJob": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.JobService/PreviewSchedule": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.JobService/TriggerJob": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.JobService/UpdateJob": MAX_JOB_REQUEST_BYTES,
 }
-# The size limit of all other requests. It is enough for one job with its payload and labels.
-MAX_OTHER_REQUEST_BYTES = 1 << 20
 PUBLIC_PREFIX = "/raftsched.v1."
 # Calls that fail with these codes are logged as warnings, unless the cause is nearly full disks. Other failures are the
 # caller's fault, and are logged as INFO.
@@ -138,7 +149,7 @@ class CallInterceptor(Interceptor):
                     await self._access.preview(SEND_JOBS, context)
                 await self.send_streams.serve(call, context)
 
-        deserializer = _returning_errors(handler.request_deserializer, MAX_OTHER_REQUEST_BYTES)
+        deserializer = _returning_errors(handler.request_deserializer, MAX_JOB_REQUEST_BYTES)
         return _parts(handler)[0](wrapped, deserializer, handler.response_serializer)
 
     @property
@@ -255,9 +266,13 @@ def _returning_errors(deserializer: Callable[[bytes], Any] | None, max_bytes: in
     if deserializer is None:
         return None
 
+    advice = f". {PAYLOAD_ADVICE}" if max_bytes >= MAX_JOB_REQUEST_BYTES else ""
+
     def deserialize(data: bytes) -> Any:
         if len(data) > max_bytes:
-            return InvalidField(f"{len(data)} bytes are too many; at most {max_bytes} are allowed", field="request")
+            return InvalidField(
+                f"{len(data)} bytes are too many; at most {max_bytes} are allowed{advice}", field="request"
+            )
         try:
             return deserializer(data)
         except DecodeError as error:

@@ -26,6 +26,7 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]")
 _WILDCARDS = frozenset({"0.0.0.0", "[::]"})
 _PORT_MAX = 65_535
 # The control characters (C0, DEL and C1) and the Unicode line separators. They would break logs, terminals and tables.
+STORE_ELSEWHERE = "store the data elsewhere, and send its location"
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 # protobuf's own bounds: years 1–9999, and ±10,000 years.
@@ -99,7 +100,7 @@ def check_text(text: str, max_length: int, field: str) -> None:
 def check_payload(payload: bytes, field: str = "payload") -> None:
     if len(payload) > limits.PAYLOAD_MAX_BYTES:
         raise InvalidField(
-            f"{len(payload):,} bytes are too many; at most {limits.PAYLOAD_MAX_BYTES:,} are allowed",
+            f"{len(payload):,} bytes are too many; at most {limits.PAYLOAD_MAX_BYTES:,} are allowed: {STORE_ELSEWHERE}",
             field=field,
             limit=str(limits.PAYLOAD_MAX_BYTES),
         )

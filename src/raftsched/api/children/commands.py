@@ -34,7 +34,9 @@ def spawn_command(request: child_pb2.SpawnChildrenRequest) -> command_pb2.Comman
     if not request.upload:
         raise InvalidField("0 or unset; uploads are numbered from 1", field="upload")
     _check_at_most(len(request.jobs), limits.SPAWN_PAGE_MAX_JOBS, "jobs in a page", "jobs")
-    _check_at_most(sum(job.ByteSize() for job in request.jobs), limits.SPAWN_PAGE_MAX_BYTES, "bytes in a page", "jobs")
+    if len(request.jobs) > 1:
+        page_bytes = sum(job.ByteSize() for job in request.jobs)
+        _check_at_most(page_bytes, limits.SPAWN_PAGE_MAX_BYTES, "bytes in a page", "jobs")
     spawn = command_pb2.SpawnChildren(
         execution=request.execution_id,
         token=request.token,

@@ -146,11 +146,11 @@ def _complete_command(
     key, token, result = request.key, request.token, request.result
     _check_key(key)
     validate.check_id(token, "token")
-    if len(result) > limits.RESULT_MAX_BYTES:
+    if len(result) > limits.SMALL_RESULT_MAX_BYTES:
         raise InvalidField(
-            f"{len(result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
+            f"{len(result):,} bytes are too many; at most {limits.SMALL_RESULT_MAX_BYTES:,} are allowed",
             field="result",
-            limit=str(limits.RESULT_MAX_BYTES),
+            limit=str(limits.SMALL_RESULT_MAX_BYTES),
         )
     if step := request.step if request.HasField("step") else None:
         validate.check_id(step.execution_id, "step.execution_id")

@@ -41,7 +41,7 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
         case ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
             found = [explain_wait(ctx, record, record.waiting, subject)]
         case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms <= ctx.now_ms:
-            blocked = obstacles(ctx, ctx.profile(row.profile), "its next attempt waits")
+            blocked = obstacles(ctx, ctx.profile(row.profile), "its next attempt waits", row.payload_bytes)
             found = [_awaiting_retry(ctx, record, settings, subject), *blocked]
         case ExecutionState.FAILED | ExecutionState.SNOOZED:
             lacking = lasting_obstacles(

@@ -195,7 +195,7 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
     if due_ms <= ctx.now_ms:
         summary = f"{name} has been due for {rough_duration(ctx.now_ms - due_ms)}, and waits to be fired"
         remedy = "add workers if this persists: jobs fire oldest first, as fast as workers take them"
-        blocked = obstacles(ctx, ctx.profile(job.row.profile), f"{name} is due, and waits")
+        blocked = obstacles(ctx, ctx.profile(job.row.profile), f"{name} is due, and waits", job.row.payload_bytes)
         return [*blocked, make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")]
     delayed = f"its run of {ctx.at(tick_ms)} until {ctx.ahead(due_ms)}"
     if paced_ms:

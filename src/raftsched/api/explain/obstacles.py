@@ -16,6 +16,7 @@ from typing import Any
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import UnservedReason, describe_unserved, unserved_reason
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
@@ -38,6 +39,7 @@ _REMEDIES = {
     UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
     UnservedReason.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
     UnservedReason.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
+    UnservedReason.LARGE_PAYLOAD: ("NO_WORKER", "start a worker of release 0.5.0 or later with this handler"),
 }
 
 
@@ -47,7 +49,7 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
     `subject` starts each summary, as in "execution 7 of job 3 waits".
     """
     profile = ctx.profile(row.profile)
-    found = obstacles(ctx, profile, subject)
+    found = obstacles(ctx, profile, subject, row.payload_bytes)
     if suspicion.is_suspect(row.suspicion):
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
@@ -55,17 +57,19 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
     return found or [_explain_ordinary_wait(ctx, profile, subject)]
 
 
-def obstacles(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
+def obstacles(ctx: ExplainContext, profile: Profile, subject: str, payload_bytes: int = 0) -> list[Explanation]:
     """Returns the obstacles that apply to all due work with this profile, whether or not it has fired yet."""
     settings = profile.message
     return [
-        *lasting_obstacles(ctx, settings.queue, settings.handler, subject, settings.namespace),
+        *lasting_obstacles(
+            ctx, settings.queue, settings.handler, subject, settings.namespace, payload_bytes=payload_bytes
+        ),
         *_full_limits(ctx, profile, subject),
     ]
 
 
 def lasting_obstacles(
-    ctx: ExplainContext, queue: str, handler: str, subject: str, namespace: str = ""
+    ctx: ExplainContext, queue: str, handler: str, subject: str, namespace: str = "", *, payload_bytes: int = 0
 ) -> Iterator[Explanation]:
     """Yields the obstacles that need an operator: a paused queue, no suitable worker, or only draining workers.
 
@@ -84,7 +88,8 @@ def lasting_obstacles(
         queues.worker_groups.sessions_of(queue, handler, namespace),
         command_with_name("queue workers", queue),
     )
-    if lack := unserved_reason(ctx.machine.worker_groups_of(queue), handler, namespace):
+    is_large = payload_bytes > SMALL_PAYLOAD_MAX_BYTES
+    if lack := unserved_reason(ctx.machine.worker_groups_of(queue), handler, namespace, is_large=is_large):
         summary = f"{because} {describe_unserved(lack, queue, handler, namespace)}"
         reason, remedy = _REMEDIES[lack]
         yield make_explanation(reason, summary, remedy, "queue list" if lack is UnservedReason.WORKER else show)

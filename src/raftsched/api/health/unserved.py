@@ -54,6 +54,12 @@ class _Search:
                 missing = _Missing(lack, queue, handler if lack is UnservedReason.HANDLER else "", namespace)
                 self.counts[missing] += count
 
+    def check_large(self, queue: str, worker_groups: Sequence[HandlerSet]) -> None:
+        for handler, namespace, count in self._machine.ready_large(queue):
+            self.work += len(worker_groups)
+            if unserved_reason(worker_groups, handler, namespace, is_large=True) is UnservedReason.LARGE_PAYLOAD:
+                self.counts[_Missing(UnservedReason.LARGE_PAYLOAD, queue, handler, "")] += count
+
     def _by_namespace(self, queue: str, handler: str, worker_groups: Sequence[HandlerSet]) -> list[tuple[str, int]]:
         counts = self._machine.ready_by_namespace(queue, handler)
         if not any(group.namespace for group in worker_groups):
@@ -80,6 +86,7 @@ def unserved_problems(
         if not (worker_groups := machine.worker_groups_of(queue)):
             queues.append(queue)
             continue
+        search.check_large(queue, worker_groups)
         for handler in sorted(machine.ready_handlers(queue)):
             if search.work <= MAX_WORK:
                 search.check_handler(queue, handler, worker_groups)
@@ -104,17 +111,20 @@ def unserved_problems(
             return problem(
                 "NO_WORKER", summary, "Start a worker with a token for this namespace.", show, queue=one.queue
             )
+        if one.lack is UnservedReason.LARGE_PAYLOAD:
+            return problem("NO_WORKER", summary, "Start a worker of release 0.5.0 or later.", show, queue=one.queue)
         remedy = "Start a worker with this handler, or correct the jobs' handler."
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
-    namespaces, handlers = (
+    namespaces, handlers, large = (
         [one for one in search.counts if one.lack is lack]
-        for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER)
+        for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER, UnservedReason.LARGE_PAYLOAD)
     )
     return [
         *first_few(queues, no_worker, "queues without a worker", "queue list --busy"),
         *first_few(namespaces, unserved, "namespaces without a worker", "queue list --busy"),
         *first_few(handlers, unserved, "missing handlers", "queue list --busy"),
+        *first_few(large, unserved, "handlers whose large payloads wait", "queue list --busy"),
     ], search.work > MAX_WORK
 
 

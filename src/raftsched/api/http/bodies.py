@@ -9,17 +9,19 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from aiohttp import web
+from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
+from raftsched.api.calls.interceptor import MAX_JOB_REQUEST_BYTES, MAX_REQUEST_BYTES, PAYLOAD_ADVICE
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.problems import Problem, problem_of_error
 from raftsched.model.content_types import is_json
 from raftsched.model.errors import TooManyRequests
 
-# MAX_BYTES fits a job with the largest payload, even if JSON escapes every character. MAX_BATCH_BYTES, for calls that
-# create many jobs, fits the largest batch with its payloads in base64.
+# MAX_JOB_BYTES fits a job with the largest payload, even if JSON escapes all characters beyond ASCII. MAX_BATCH_BYTES,
+# for calls that create many jobs, fits the largest batch with its payloads in base64.
 MAX_BYTES = 2 << 20
+MAX_JOB_BYTES = 13 << 20
 MAX_BATCH_BYTES = 32 << 20
 # The number of JSON values in a body is bounded too, because a parsed value takes up to a hundred bytes however short
 # its text is.
@@ -51,6 +53,10 @@ class Bodies:
         if request.body_exists:
             _check_headers(request)
             _check_size(request.content_length or 0, max_bytes)
+            if request.version >= HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
+                await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+                # aiohttp takes any output for the beginning of the response.
+                request.writer.output_size = 0
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + STALL_TIMEOUT_S
         received, size = bytearray(), 0
@@ -73,10 +79,24 @@ class Bodies:
             self._buffered_bytes -= size
 
 
+def max_bytes_of(method: str) -> int:
+    """Returns the limit on the body for the RPC with this gRPC path."""
+    if method not in MAX_REQUEST_BYTES:
+        return MAX_BYTES
+    return MAX_BATCH_BYTES if MAX_REQUEST_BYTES[method] > MAX_JOB_REQUEST_BYTES else MAX_JOB_BYTES
+
+
+async def defer_continue(_request: web.Request) -> None:
+    """Replaces aiohttp's response to `Expect`, so that `Bodies.receive` can refuse a body before its upload."""
+
+
 def parse_body(body: bytes) -> Any:
     """Parses a JSON body. An empty body counts as an empty object. Raises Problem."""
     if len(body) > MAX_VALUES and json_text.has_more_values(body, MAX_VALUES):
-        raise Problem("BODY_TOO_LARGE", f"The body has more than {MAX_VALUES:,} values; send it in parts.")
+        raise Problem(
+            "BODY_TOO_LARGE",
+            f"The body has more than {MAX_VALUES:,} values; send it in parts, or a payload as payload_text.",
+        )
     try:
         return json_text.parse(body.removeprefix(codecs.BOM_UTF8) or b"{}")
     except ValueError as error:
@@ -105,4 +125,7 @@ def _check_headers(request: web.Request) -> None:
 
 def _check_size(size: int, max_bytes: int) -> None:
     if size > max_bytes:
-        raise Problem("BODY_TOO_LARGE", f"The body is larger than {max_bytes >> 20} MiB, the limit for this call.")
+        advice = f" {PAYLOAD_ADVICE}" if max_bytes >= MAX_JOB_BYTES else ""
+        raise Problem(
+            "BODY_TOO_LARGE", f"The body is larger than {max_bytes >> 20} MiB, the limit for this call.{advice}"
+        )

@@ -16,6 +16,7 @@ from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
 from raftsched.api.http import cross_site
 from raftsched.api.http.access import Access, summary_of
+from raftsched.api.http.bodies import defer_continue
 from raftsched.api.http.calls import LocalCalls
 from raftsched.api.http.connection import Connection, connection_of
 from raftsched.api.http.dashboard import Dashboard
@@ -74,7 +75,12 @@ class HttpServer:
         router.add_get("/metrics", self._scrape)
         router.add_get("/api/access", self._access_summary)
         router.add_get("/api/openapi.json", _openapi)
-        router.add_route("*", r"/api/{call:(?!access$|openapi\.json$)[\s\S]*}", self._transcoder.handle)
+        router.add_route(
+            "*",
+            r"/api/{call:(?!access$|openapi\.json$)[\s\S]*}",
+            self._transcoder.handle,
+            expect_handler=defer_continue,
+        )
         return application
 
     async def start(self) -> None:

@@ -11,7 +11,6 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http import bodies, input_warnings
 from raftsched.api.http.access import Access
@@ -63,7 +62,7 @@ class Transcoder:
         """Serves one request. Raises Problem, which the server turns into an HTTP error response."""
         route, variables = find_route(request.method, request.rel_url.raw_path)
         grant = (await self._access.preview(grpc_path(route.method), request)).binding
-        max_bytes = bodies.MAX_BATCH_BYTES if grpc_path(route.method) in MAX_REQUEST_BYTES else bodies.MAX_BYTES
+        max_bytes = bodies.max_bytes_of(grpc_path(route.method))
         async with self._bodies.receive(request, max_bytes) as body:
             try:
                 with input_warnings.collecting() as warnings:

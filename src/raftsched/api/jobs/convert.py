@@ -377,7 +377,7 @@ def _checked_policy(job: job_pb2.Job) -> bytes:
 
 
 def refuse_output_fields(job: job_pb2.Job) -> None:
-    for field in ("id", "state", "last_execution_id", "etag", "pause_note", "workflow_id"):
+    for field in ("id", "state", "last_execution_id", "etag", "pause_note", "workflow_id", "omitted_payload_bytes"):
         if getattr(job, field):
             raise InvalidField("set by the server only; leave it unset", field=field)
     for field in ("create_time", "next_run_time", "cancel_time", "pause_time"):

@@ -17,6 +17,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.model.job_settings import SETTINGS, JobKind
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.v1 import job_pb2
 
 _CHECKED = [setting for setting in SETTINGS if setting.bounds or setting.not_for]
@@ -53,10 +54,18 @@ def read_from_table(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
 
 
 def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None:
-    """Returns NodeTooOld if the command has a job setting that needs a higher cluster level, and otherwise None.
+    """Returns NodeTooOld if the command has a setting or a payload that needs a higher level, and otherwise None.
 
     Older nodes would store such a setting and silently ignore it.
     """
+    if level < levels.LARGE_VALUES and _has_large_payload(command):
+        release = levels.RELEASE_OF_LEVEL[levels.LARGE_VALUES]
+        message = f"may exceed {SMALL_PAYLOAD_MAX_BYTES:,} bytes only at level {levels.LARGE_VALUES}"
+        return NodeTooOld(
+            f"{message}: finish the upgrade to {release}, or {validate.STORE_ELSEWHERE}",
+            field="payload",
+            release=release,
+        )
     try:
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             if profile.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED:
@@ -69,14 +78,28 @@ def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None
     return None
 
 
-def _profiles(message: Message) -> Iterator[command_pb2.Profile]:
+def _has_large_payload(command: command_pb2.Command) -> bool:
+    if command.ByteSize() <= SMALL_PAYLOAD_MAX_BYTES:
+        return False
+    sizes = [len(command.trigger_job.payload)]
+    for create in _creates(command):
+        sizes += [*map(len, create.packed.payloads), *(len(job.payload) for job in create.jobs)]
+    return max(sizes) > SMALL_PAYLOAD_MAX_BYTES
+
+
+def _profiles(command: command_pb2.Command) -> Iterator[command_pb2.Profile]:
+    for create in _creates(command):
+        yield from map(command_pb2.Profile.FromString, create.profiles)
+
+
+def _creates(message: Message) -> Iterator[command_pb2.CreateJobs]:
     if isinstance(message, command_pb2.CreateJobs):
-        yield from map(command_pb2.Profile.FromString, message.profiles)
+        yield message
         return
     for field, value in message.ListFields():
         for part in value if is_list(field) else (value,):
             if isinstance(part, Message):
-                yield from _profiles(part)
+                yield from _creates(part)
 
 
 def _within(value: float | str | Duration, low: int, high: int, name: str) -> float | str:

@@ -47,6 +47,7 @@ OUTPUT_ONLY = (
     "parent",
     "children",
     "sends",
+    "omitted_payload_bytes",
 )
 # The settings that do not apply to a one-off. They are cleared when an update turns a recurring job into a one-off.
 _RECURRING_SETTINGS = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
@@ -68,6 +69,8 @@ def update_command(
     """
     request = with_whole_fields(stored, _with_times(request, now_ms), tick_ms, now_ms)
     names = _checked_names(request)
+    if "payload" in names and request.job.omitted_payload_bytes and not request.job.payload:
+        raise InvalidField("was omitted from the response that this job is from; use GetJob", field="job.payload")
     wanted = _settings_of(stored)
     for name in names:
         _copy(request.job, wanted, name)

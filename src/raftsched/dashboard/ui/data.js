@@ -4,6 +4,9 @@ import { Problem } from "../api/client.js";
 import { h } from "../lib/dom.js";
 import { card } from "./layout.js";
 
+/** A browser takes seconds to lay out megabytes of text. */
+const SHOWN_CHARACTERS = 300_000;
+
 /** @typedef {{text: string, form: "JSON" | "Text" | "Base64", type?: string}} Data */
 
 /** @param {object} owner @param {"payload" | "result" | "value"} name @returns {Data | undefined} */
@@ -47,6 +50,12 @@ export const visible = (text) =>
 /** @param {string} text */
 export const block = (text) => h("pre", { tabindex: 0 }, text);
 
+/** @param {string} text */
+const start = (text) => [
+  block(text.slice(0, SHOWN_CHARACTERS)),
+  text.length > SHOWN_CHARACTERS && h("p.detail", {}, "This is only the beginning. The API and the CLI return all."),
+];
+
 /** @param {string} title @param {Data | undefined} data @param {string} [note] */
 export const dataCard = (title, data, note) =>
-  card(title, data?.form, data ? block(data.text) : h("p.muted", {}, "Empty"), note && h("p.detail", {}, note));
+  card(title, data?.form, data ? start(data.text) : h("p.muted", {}, "Empty"), note && h("p.detail", {}, note));

@@ -81,7 +81,7 @@ async def test_an_overloaded_node_keeps_the_stream(teams: Teams, monkeypatch: py
     assert await reasons(stream, send()) == ["OK"]
 
 
-@pytest.mark.parametrize(("sends", "field"), [([], "sends"), ([send(payload=bytes(200_000))] * 6, "request")])
+@pytest.mark.parametrize(("sends", "field"), [([], "sends"), ([send(payload=bytes(200_000))] * 27, "request")])
 async def test_an_empty_or_oversized_message_ends_the_stream(teams: Teams, sends: list[Any], field: str) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as refused:
         await reasons(await opened(teams), *sends)

@@ -164,7 +164,7 @@ async def test_full_disks_refuse_only_new_jobs(api: Api, sdk: Client) -> None:
 
 @pytest.mark.parametrize(
     ("wrong", "field"),
-    [({"name": None}, "name"), ({"cron": "61 * * * *"}, "cron.expression"), ({"payload": bytes(300_000)}, "payload")],
+    [({"name": None}, "name"), ({"cron": "61 * * * *"}, "cron.expression"), ({"payload": bytes(4_200_000)}, "payload")],
 )
 async def test_errors_name_the_field_for_new_and_stored_jobs(sdk: Client, wrong: dict[str, Any], field: str) -> None:
     for _ in range(2):

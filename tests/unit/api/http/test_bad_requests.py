@@ -54,7 +54,7 @@ async def test_a_body_must_be_a_plain_json_object(http: Http) -> None:
 
 
 async def test_a_large_body_is_refused_before_its_end(http: Http) -> None:
-    for start in (POST + b"Content-Length: 9999999999\r\n\r\n", CHUNKED + b"ffffff\r\n" + bytes(3 << 20)):
+    for start in (POST + b"Content-Length: 9999999999\r\n\r\n", CHUNKED + b"ffffff\r\n" + bytes(14 << 20)):
         async with http.raw(start) as (reader, _):
             assert (await read_response(reader)).refusal == (413, "BODY_TOO_LARGE")
 

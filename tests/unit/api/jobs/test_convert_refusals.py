@@ -29,7 +29,11 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     ({"handler": repeated(201)}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
     ({"handler": "reports nightly"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
     ({"handler": "naïve"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
-    ({"payload": bytes(256 * 1024 + 1)}, "payload", "262,145 bytes are too many; at most 262,144 are allowed"),
+    (
+        {"payload": bytes(4 * 1024 * 1024 + 1)},
+        "payload",
+        "4,194,305 bytes are too many; at most 4,194,304 are allowed: store the data elsewhere, and send its location",
+    ),
     (
         {"content_type": "json"},
         "content_type",

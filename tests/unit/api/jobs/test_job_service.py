@@ -119,7 +119,7 @@ async def test_a_name_in_use_is_refused_with_its_field(api: Api) -> None:
         (one_off(""), "job.handler", grpc.StatusCode.INVALID_ARGUMENT),
         (cron("0 0 31 2 *"), "job.cron.expression", grpc.StatusCode.INVALID_ARGUMENT),
         (cron(time_zone="Europe/Atlantis"), "job.cron.time_zone", grpc.StatusCode.INVALID_ARGUMENT),
-        (one_off(payload=bytes(256 * 1024 + 1)), "job.payload", grpc.StatusCode.INVALID_ARGUMENT),
+        (one_off(payload=bytes(4 * 1024 * 1024 + 1)), "job.payload", grpc.StatusCode.INVALID_ARGUMENT),
         (one_off(id=7), "job.id", grpc.StatusCode.INVALID_ARGUMENT),
         (
             job_pb2.Job(handler="h", dependencies=job_pb2.Dependencies()),

@@ -57,7 +57,7 @@ async def test_the_overlap_policy_applies_to_triggers(api: Api) -> None:
 async def test_bad_requests_name_their_field(api: Api) -> None:
     for request, field in (
         (job_pb2.TriggerJobRequest(), "id"),
-        (job_pb2.TriggerJobRequest(id=1, payload=bytes(256 * 1024 + 1)), "payload"),
+        (job_pb2.TriggerJobRequest(id=1, payload=bytes(4 * 1024 * 1024 + 1)), "payload"),
         (job_pb2.TriggerJobRequest(id=1, ignore_overlap=True, refuse_overlap=True), "refuse_overlap"),
         (job_pb2.TriggerJobRequest(id=1, request_id=""), "request_id"),
     ):
