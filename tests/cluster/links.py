@@ -31,6 +31,8 @@ class _Link:
         self.forwarding.set()
         self.responding = asyncio.Event()
         self.responding.set()
+        # The rate of each direction of each connection; 0 for no limit.
+        self.bytes_per_s = 0
         self._connections: set[asyncio.Task[None]] = set()
 
     def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -63,6 +65,8 @@ class _Link:
             while data := await reader.read(CHUNK_BYTES):
                 for gate in gates:
                     await gate.wait()
+                if self.bytes_per_s:
+                    await asyncio.sleep(len(data) / self.bytes_per_s)
                 writer.write(data)
                 await writer.drain()
         except OSError:
@@ -92,6 +96,10 @@ class _Proxies(Generic[K]):
 
     def _address(self, key: K) -> str:
         return f"127.0.0.1:{self._ports[key]}"
+
+    def throttle(self, bytes_per_s: int) -> None:
+        for link in self._links.values():
+            link.bytes_per_s = bytes_per_s
 
     def close(self) -> None:
         async def end() -> None:

@@ -91,7 +91,7 @@ class Scenario:
                 Node("cleanup", JobSpec("cleanup"), depends_on=["refuse"], rule=DependencyRule.ALL_DONE),
             ]
         )
-        self.refusals = [*map(self._refusal, ({"name": "poll"}, {"cron": "61 * * * *"}, {"payload": bytes(2 << 20)}))]
+        self.refusals = [*map(self._refusal, ({"name": "poll"}, {"cron": "61 * * * *"}, {"payload": bytes(5 << 20)}))]
 
     def _note(self, context: Context) -> Iterator[None]:
         try:

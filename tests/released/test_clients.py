@@ -238,6 +238,12 @@ def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedClus
     assert "SUCCEEDED" in str(old_command("job", "history", job_id))
 
 
+async def test_a_large_payload_is_refused_with_the_release_that_it_needs(client: Client) -> None:
+    for size in (300_000, 4 << 20):
+        with pytest.raises((InvalidField, NodeTooOld), match=r"0\.5\.0"):
+            await client.create("echo", payload=bytes(size))
+
+
 async def test_names_work_below_level_2(client: Client) -> None:
     job = await client.create("named", name="by name", cron="@yearly")
     assert (await client.update("by name", retry={"max_attempts": 7})).retry.max_attempts == 7

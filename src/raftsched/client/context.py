@@ -93,6 +93,11 @@ class Context:
         return self._block, self._index
 
     @property
+    def max_result_bytes(self) -> int:
+        """The largest result that the handler may return: 4 MiB, or 64 KiB below cluster level 5."""
+        return self._block.max_result_bytes
+
+    @property
     def _settings(self) -> worker_pb2.JobKind:
         return self._block.settings_of(self._index)
 
@@ -347,7 +352,7 @@ class Context:
         if isinstance(error, GeneratorExit):
             return error
         if self.family is not None and self.stop_reason in (None, StopReason.CANCELLED):
-            return await self.family.run.conclude(calls or self._calls, error)
+            return await self.family.run.conclude(calls or self._calls, error, is_draining=bool(self._block.draining))
         return self.suspension or error
 
     @contextmanager

@@ -46,7 +46,7 @@ class JobSpec:
 
     The work:
         handler: The name under which workers register the function to run.
-        payload: The handler's input, up to 256 KiB. Bytes are sent unchanged, a str as UTF-8, and other values as JSON.
+        payload: The handler's input, up to 4 MiB. Bytes are sent unchanged, a str as UTF-8, and other values as JSON.
             The handler always receives bytes. Default: empty.
         content_type: The payload's media type. Default: derived from the payload.
 
@@ -325,6 +325,8 @@ class Job:
     sends: int = field(default=0, compare=False)
     # True if `create` made no job, because this job has the same key and does the work.
     merged: bool = field(default=False, compare=False)
+    # Only `get` and `get_by_name` return a payload above 256 KiB. Other calls leave it empty, and give its size here.
+    omitted_payload_bytes: int = 0
 
 
 @frozen(kw_only=True)

@@ -4,14 +4,14 @@ from collections.abc import Collection, Sequence
 
 from django.db import Error, connections
 from django.db.models import BigIntegerField, Case, Count, Min, Q, QuerySet, Value, When
-from django.db.models.functions import Coalesce
+from django.db.models.functions import Coalesce, Length
 
 from raftsched.django.application import app
 from raftsched.django.models import OutboxRow
 from raftsched.django.settings import settings
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
-from raftsched.outbox.table import Claimed, SetAside
+from raftsched.outbox.table import Claimed, SetAside, ids_that_fit
 
 
 def relay(database: str | None = None) -> Relay:
@@ -61,9 +61,9 @@ class _Rows:
     def __init__(self, database: str) -> None:
         self._database = database
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
         due = all_rows(self._database).filter(due_ms__lte=due_at(now_ms), error__isnull=not has_error)
-        return list(due.order_by("due_ms" if has_error else "id").values_list("id", flat=True)[:limit])
+        return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         due = all_rows(self._database).filter(id__in=ids, due_ms__lte=due_at(now_ms))
@@ -75,7 +75,9 @@ class _Rows:
         self, after_id: int, before_id: int, handlers: Collection[str], limit: int
     ) -> Sequence[Claimed]:
         rows = all_rows(self._database).filter(id__gt=after_id, id__lt=before_id, handler__in=handlers)
-        return _claimed(rows.filter(due_ms__isnull=False, first_claimed_ms__isnull=False).order_by("id")[:limit])
+        rows = rows.filter(due_ms__isnull=False, first_claimed_ms__isnull=False).order_by("id")
+        fitting = ids_that_fit(rows.values_list("id", Length("job"))[:limit])
+        return _claimed(rows[: len(fitting)])
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         self._among(rows).delete()

@@ -14,7 +14,7 @@ from django.utils import timezone
 from raftsched.client.context import Context, StopReason
 from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import report_of
-from raftsched.client.messages.results import JsonResult, encode_result
+from raftsched.client.messages.results import MAX_RESULT_BYTES, JsonResult, encode_result
 from raftsched.client.outcomes import PermanentError
 from raftsched.client.values import AttemptOutcome
 from raftsched.django.application import app
@@ -159,7 +159,7 @@ def _as_json(returned: object) -> tuple[Any, bytes]:
         text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     except (TypeError, ValueError) as error:
         raise PermanentError(f"the task returned a value that is not JSON: {error}") from error
-    return value, encode_result(JsonResult(text.encode()), "the task returned")
+    return value, encode_result(JsonResult(text.encode()), "the task returned", max_bytes=MAX_RESULT_BYTES)
 
 
 def _is_last_failure(context: Context, task: Task[..., Any], error: BaseException) -> bool:

@@ -48,11 +48,11 @@ from raftsched.client.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.sync import SyncClient
 from raftsched.outbox import time_limits
 from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
-from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
+from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
 logger = logging.getLogger(__name__)
 
-# The number of rows in one round. All their jobs are in memory at once, each of up to 256 KiB.
+# The most rows in one round. All their jobs are in memory at once, so ROUND_BYTES bounds a round too.
 ROUND_ROWS = 200
 _LONGEST_PAUSE_S = 5.0
 # A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
@@ -160,7 +160,8 @@ class Relay:
                 # After a full round more rows are likely, so the next round starts at once, unless this one only
                 # repeated old failures.
                 has_progress = done.registered or any(row.error is None for row in claimed)
-                pause_s = 0.0 if has_progress and len(claimed) == ROUND_ROWS else self._poll_s
+                is_full = len(claimed) == ROUND_ROWS or sum(len(row.job) for row in claimed) >= ROUND_BYTES
+                pause_s = 0.0 if has_progress and is_full else self._poll_s
         finally:
             self._rest()
 
@@ -231,9 +232,10 @@ class Relay:
                 return []
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
-        ids = [*self._table.due(time_ms, ROUND_ROWS, has_error=False)]
-        if is_drained := len(ids) < ROUND_ROWS:
-            ids += self._table.due(time_ms, ROUND_ROWS - len(ids), has_error=True)
+        new = self._table.due(time_ms, ROUND_ROWS, has_error=False)
+        failed = self._table.due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
+        ids = ids_that_fit([*new, *failed])
+        is_drained = len(new) < ROUND_ROWS and len(ids) >= len(new)
         rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
         for index, row in enumerate(rows):
             if row.first_claimed_ms == time_ms and row.error is None:
@@ -325,7 +327,9 @@ class Relay:
         for row, error in failed.items():
             if isinstance(error, _OUTAGES):
                 outage = error
-            elif error.reason in _RETRIED_REASONS or (isinstance(error, NodeTooOld) and is_signal(row)):
+            elif error.reason in _RETRIED_REASONS or (
+                isinstance(error, NodeTooOld) and (is_signal(row) or error.field == "payload")
+            ):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
                 if key := stored_key(row.job):

@@ -20,7 +20,7 @@ from raftsched.client.values import JobSpec
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.sqlalchemy_checks import check_transaction
-from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME, Claimed, SetAside, new_rows
+from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME, Claimed, SetAside, ids_that_fit, new_rows
 
 if TYPE_CHECKING:
     # This part of SQLAlchemy needs greenlet, which blocking applications may lack.
@@ -159,12 +159,17 @@ class _Rows:
         self._columns = table.c
         self._transact = transact
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
         row = self._columns
         due = sql.select(row.id).where(
             row.due_ms <= now_ms, row.error.is_not(None) if has_error else row.error.is_(None)
         )
-        return [found.id for found in self._read(due.order_by(row.due_ms if has_error else row.id).limit(limit))]
+        return self._sizes(due.order_by(row.due_ms if has_error else row.id).limit(limit))
+
+    def _sizes(self, query: sql.Select[Any]) -> list[tuple[int, int]]:
+        """Returns the id and the size of the job for each row that the query selects."""
+        sized = query.with_only_columns(self._columns.id, sql.func.length(self._columns.job))
+        return [(row_id, size_bytes) for row_id, size_bytes in self._read(sized)]
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
         row = self._columns
@@ -180,7 +185,8 @@ class _Rows:
         row = self._columns
         rows = sql.select(*(row[name] for name in Claimed._fields)).where(row.id > after_id, row.id < before_id)
         rows = rows.where(row.handler.in_(handlers), row.due_ms.is_not(None), row.first_claimed_ms.is_not(None))
-        return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(limit))]
+        fitting = ids_that_fit(self._sizes(rows.order_by(row.id).limit(limit)))
+        return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(len(fitting)))] if fitting else []
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         self._write(self._table.delete().where(self._is_among(rows)))

@@ -18,7 +18,7 @@ share a table, so the columns and the format of `job` never change their meaning
 """
 
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
@@ -32,12 +32,14 @@ from raftsched.client.messages.fields import require
 from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.values import JobSpec
 from raftsched.model import errors as node_errors
-from raftsched.model.limits import LABELS_MAX_COUNT, NAME_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
+from raftsched.model.limits import LABELS_MAX_COUNT, NAME_MAX_LENGTH, REQUEST_ID_MAX_LENGTH
 from raftsched.v1 import job_pb2
 
 TABLE_NAME = "raftsched_outbox"
 HANDLER_LENGTH = 200
 CLAIM_LENGTH = 32
+# A relay reads jobs of about this size at once.
+ROUND_BYTES = 16 << 20
 
 
 class Claimed(NamedTuple):
@@ -80,8 +82,8 @@ class Table(Protocol):
     def failures(self) -> tuple[type[Exception], ...]:
         """The exception classes that report a failure of the database, which a relay logs without a traceback."""
 
-    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
-        """Returns the ids of up to `limit` due rows.
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[tuple[int, int]]:
+        """Returns the ids of up to `limit` due rows, each with the size of its job.
 
         Rows without an error come in the order of their ids. Rows with an error come in the order of `due_ms`, so that
         they take turns.
@@ -93,7 +95,10 @@ class Table(Protocol):
     def claimed_between(
         self, after_id: int, before_id: int, handlers: Collection[str], limit: int
     ) -> Sequence[Claimed]:
-        """Returns the handlers' first `limit` waiting rows between the ids that any relay has ever claimed, by id."""
+        """Returns the handlers' first `limit` waiting rows between the ids that any relay has ever claimed, by id.
+
+        It returns fewer if they are large; see `ids_that_fit`.
+        """
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         """Deletes the rows.
@@ -148,6 +153,16 @@ def row_request_id(request_id: str, position: int, count: int) -> str:
     return request_id if count == 1 else f"{request_id}#{position}"
 
 
+def ids_that_fit(rows: Iterable[tuple[int, int]]) -> list[int]:
+    """Takes (id, size of the job) pairs, and returns the first ids, until their jobs reach ROUND_BYTES."""
+    ids, total_bytes = [], 0
+    for row_id, size_bytes in rows:
+        ids.append(row_id)
+        if (total_bytes := total_bytes + size_bytes) >= ROUND_BYTES:
+            break
+    return ids
+
+
 def check_payload(spec: JobSpec) -> None:
     """Raises InvalidField for a payload, a name or a setting that the cluster would refuse after the commit."""
     _checked_job(spec, "")
@@ -163,8 +178,6 @@ def _checked_job(spec: JobSpec, namespace: str, request_id: str = "") -> job_pb2
     """Builds the job, and applies the nodes' own checks to everything but its schedule. Raises InvalidField."""
     require(spec, JobSpec, "job")
     job = attach_rules(convert.job_message(spec, namespace), spec.payload)
-    if (size := len(job.payload)) > PAYLOAD_MAX_BYTES:
-        raise InvalidField(f"has {size:,} bytes; at most {PAYLOAD_MAX_BYTES:,} are allowed", field="payload")
     if (count := len(job.labels)) > LABELS_MAX_COUNT:
         raise InvalidField(f"has {count} entries; at most {LABELS_MAX_COUNT} are allowed", field="labels")
     try:

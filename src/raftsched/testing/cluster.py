@@ -123,9 +123,10 @@ class LocalCluster:
         """Returns the jobs of all namespaces, or those of one handler, oldest first. Finished jobs are included."""
         name = handler.name if isinstance(handler, Task) else handler
         try:
-            return [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
+            listed = [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
         except UnknownName:
             return []
+        return [self.client.get(job.id) if job.omitted_payload_bytes else job for job in listed]
 
     def sent(self, task: Task[..., Any]) -> list[dict[str, Any]]:
         """Returns the arguments of each job that was sent for the task, by parameter name.

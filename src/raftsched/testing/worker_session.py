@@ -97,6 +97,7 @@ class WorkerSession:
     async def open(self) -> None:
         worker = self._worker
         hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.hello_names)
+        hello.accepts_large_payloads = True
         check_hello(hello)
         self._node.core.skips_deferred_work = True
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))

@@ -86,7 +86,7 @@ class AtTheCommit(TransactionTestCase):
 
     def test_a_payload_that_is_too_large_fails_before_the_commit(self):
         with transaction.atomic(), pytest.raises(InvalidField, match="payload: has 300,"):
-            add.enqueue("x" * 300_000)
+            add.enqueue("x" * 4_200_000)
         assert self.shipped() == []
 
 

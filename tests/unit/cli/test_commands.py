@@ -262,7 +262,7 @@ def test_an_invalid_field_exits_with_2_and_is_named(cli: CommandLine, arguments:
 
 
 def test_a_payload_that_is_too_large_is_refused(cli: CommandLine) -> None:
-    code, error = cli.failure("job", "create", "x", "--payload-file", "-", given=b"x" * (256 * 1024 + 1))
+    code, error = cli.failure("job", "create", "x", "--payload-file", "-", given=b"x" * (4 * 1024 * 1024 + 1))
     assert (code, error["field"]) == (2, "job.payload")
 
 

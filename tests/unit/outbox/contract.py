@@ -334,7 +334,7 @@ class RelayContract:
 
     def test_wrong_input_fails_at_once(self):
         for field, attempt in (
-            ("payload", lambda: self.write(JobSpec("mail", payload=bytes(256 * 1024 + 1)))),
+            ("payload", lambda: self.write(JobSpec("mail", payload=bytes(4 * 1024 * 1024 + 1)))),
             ("handler", lambda: self.write(JobSpec("m" * 201))),
             ("handler", lambda: self.write(JobSpec("send mail"))),
             ("queue", lambda: self.write(JobSpec("mail", queue="Mail"))),

@@ -17,7 +17,7 @@ Outline = Iterator[tuple[list[str | int], int]]
 
 MAX_DEPTH = 64
 # The limit on the entries of one list or table. It must allow the 100,000 jobs that one `apply` may declare, and a
-# payload of 256 KiB that is a list of 131,072 one-digit numbers.
+# payload of 256 KiB that is a list of 131,072 one-digit numbers. A longer list must be given as text.
 MAX_ENTRIES = 200_000
 MAX_VALUES = 2_500_000
 # Files below this size are decoded without a prior check: they need little memory even at four bytes per character.

@@ -284,5 +284,5 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("last error", job.last_run and job.last_run.error),
         ("etag", job.etag),
         ("content type", job.content_type),
-        ("payload", job.payload),
+        ("payload", f"({job.omitted_payload_bytes:,} bytes)" if job.omitted_payload_bytes else job.payload),
     ]

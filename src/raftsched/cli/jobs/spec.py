@@ -1,7 +1,6 @@
 """Converts the options of `job create` and `job update` into a JobSpec."""
 
 import functools
-import sys
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -13,10 +12,7 @@ import click
 from raftsched.cli.jobs.settings import GROUPS, given_settings
 from raftsched.cli.schedules.options import schedule_fields, time_or_delay
 from raftsched.client import DependencyRule, JobSpec
-
-# The API's payload limit. One byte more is read from a file, so that the cluster rejects an oversized payload with its
-# usual error.
-_MAX_PAYLOAD_BYTES = 256 * 1024
+from raftsched.client.messages.convert import MAX_PAYLOAD_BYTES
 
 # The options of `job create` for a job key. JobSpec has fields of the same names.
 KEY_OPTIONS = ("key", "if_waiting", "if_running", "max_delay")
@@ -86,9 +82,9 @@ def read_payload(text: str | None, file: Path | None) -> bytes:
         # Python decodes non-UTF-8 arguments to surrogates. This restores the original bytes.
         return (text or "").encode(errors="surrogateescape")
     try:
-        if str(file) == "-":
-            return sys.stdin.buffer.read(_MAX_PAYLOAD_BYTES + 1)
-        with file.open("rb") as opened:
-            return opened.read(_MAX_PAYLOAD_BYTES + 1)
+        with click.open_file(file, "rb") as opened:
+            # One byte more makes the SDK refuse an oversized payload with its usual error.
+            payload: bytes = opened.read(MAX_PAYLOAD_BYTES + 1)
     except OSError as error:
         raise click.BadParameter(f"{file}: {error.strerror}", param_hint="'--payload-file'") from error
+    return payload

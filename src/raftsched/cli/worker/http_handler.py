@@ -14,7 +14,7 @@ import aiohttp
 from raftsched import masking
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
-from raftsched.client.messages.results import MAX_RESULT_BYTES, JsonResult
+from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, JsonResult
 from raftsched.model.content_types import is_json
 from raftsched.model.http_responses import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
 from raftsched.version import VERSION
@@ -76,10 +76,10 @@ class HttpHandler:
             report = Report(f"no response within {self._timeout_s:g} s", classes=(NO_RESPONSE_CLASS,))
             raise ReportedFailure(report) from error
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
-            raise ReportedFailure(_report_of(response, body))
-        if len(body) > MAX_RESULT_BYTES:
-            log.warning("the result keeps only the first %d bytes of the response", MAX_RESULT_BYTES)
-            return body[:MAX_RESULT_BYTES]
+            raise ReportedFailure(_report_of(response, body[:MAX_SMALL_RESULT_BYTES]))
+        if len(body) > context.max_result_bytes:
+            log.warning("the result keeps only the first %d bytes of the response", context.max_result_bytes)
+            return body[: context.max_result_bytes]
         return JsonResult(body) if body and is_json(response.content_type) else body
 
 

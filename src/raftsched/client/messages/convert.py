@@ -40,6 +40,7 @@ _TEXT = "text/plain; charset=utf-8"
 _json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 _MAX_CACHED_PARTS = 50_000
 
+MAX_PAYLOAD_BYTES = 4 * 1024 * 1024
 # These settings often differ from job to job, so they are set individually instead of being part of the cache key.
 _PER_JOB_SETTINGS = ("tenant", "concurrency_key")
 _NO_SETTINGS = ("name", "key", "payload", "labels", *_PER_JOB_SETTINGS, *SCHEDULE_FIELDS)
@@ -199,6 +200,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False, merged: bool = False) 
         merged=merged,
         key=job.key or None,
         sends=job.sends,
+        omitted_payload_bytes=job.omitted_payload_bytes,
         **plain_settings(job),
         etag=job.etag,
         depends_on=tuple(job.dependencies.job_ids),
@@ -395,6 +397,18 @@ def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
 
 def encode_payload(payload: Any) -> tuple[bytes, str]:
     """Returns the payload's bytes, and the content type that its Python type implies. Raises InvalidField."""
+    encoded = _payload_with_type(payload)
+    if (size := len(encoded[0])) > MAX_PAYLOAD_BYTES:
+        raise InvalidField(
+            f"{size:,} bytes are too many; at most {MAX_PAYLOAD_BYTES:,} are allowed: store the data elsewhere, and"
+            " send its location",
+            field="payload",
+            metadata={"limit": str(MAX_PAYLOAD_BYTES)},
+        )
+    return encoded
+
+
+def _payload_with_type(payload: Any) -> tuple[bytes, str]:
     if payload is None:
         return b"", ""
     if isinstance(payload, bytes | bytearray | memoryview):

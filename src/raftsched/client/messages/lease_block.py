@@ -5,6 +5,7 @@ from functools import cached_property
 
 from raftsched.client.dedup import Calls
 from raftsched.client.draining import Draining
+from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
 from raftsched.v1 import worker_pb2
 
 
@@ -33,6 +34,7 @@ class LeaseBlock:
         self.settings = settings or dict(enumerate(batch.kinds))
         self.settings_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
+        self.max_result_bytes = MAX_RESULT_BYTES if batch.allows_large_results else MAX_SMALL_RESULT_BYTES
         # The ids of the executions whose journals have entries.
         self.journaled = frozenset(batch.journal_entries)
         self._is_strict = is_strict
@@ -112,6 +114,7 @@ class LeaseBlock:
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
             progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
             has_journals=batch.has_journals,
+            allows_large_results=batch.allows_large_results,
             journal_entries={self.ids[index]: count} if (count := batch.journal_entries.get(self.ids[index])) else {},
         )
 

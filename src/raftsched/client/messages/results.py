@@ -10,7 +10,9 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.v1 import execution_pb2
 
-MAX_RESULT_BYTES = 64 * 1024
+MAX_RESULT_BYTES = 4 * 1024 * 1024
+# The limit for steps, signals and dedup keys, and for all results below cluster level 5.
+MAX_SMALL_RESULT_BYTES = 64 * 1024
 
 _BYTES = (bytes, bytearray, memoryview)
 _PLAIN_VALUES = (dict, list, int, float, bool)
@@ -71,7 +73,11 @@ def encoding_of(result: bytes) -> execution_pb2.ResultEncoding:
 
 
 def encode_result(
-    result: object, what: str = "the handler returned", to_json: Callable[[Any], str] = _to_json
+    result: object,
+    what: str = "the handler returned",
+    to_json: Callable[[Any], str] = _to_json,
+    *,
+    max_bytes: int = MAX_SMALL_RESULT_BYTES,
 ) -> bytes:
     """Encodes a result: bytes unchanged, a str as UTF-8, None as empty, and anything else as JSON.
 
@@ -94,12 +100,13 @@ def encode_result(
             encoded = JsonResult(to_json(result).encode(errors="replace"))
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
-                f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",
+                f"{what} a value of type {type(result).__name__} that is not JSON ({error}):"
+                " use bytes, a str or a JSON value",
                 permanent=True,
             ) from error
-    if len(encoded) > MAX_RESULT_BYTES:
+    if len(encoded) > max_bytes:
         raise PlainFailure(
-            f"{what} {len(encoded):,} bytes; a result has at most {MAX_RESULT_BYTES:,}: store it elsewhere, and return"
+            f"{what} {len(encoded):,} bytes; a result has at most {max_bytes:,}: store it elsewhere, and return"
             " its location",
             permanent=True,
         )

@@ -22,8 +22,10 @@ from pydantic import (
 from pydantic_core import PydanticSerializationError, SchemaError, core_schema
 
 from raftsched.client.errors import FieldViolation, InvalidField
+from raftsched.client.messages.convert import MAX_PAYLOAD_BYTES
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import (
+    MAX_RESULT_BYTES,
     BytesResult,
     JsonBytesResult,
     JsonResult,
@@ -39,7 +41,6 @@ from raftsched.client.tasks.json_type import JsonType, ValueChanged
 from raftsched.client.tasks.layout import Layout
 
 # The cluster's limit; see job.proto.
-MAX_PAYLOAD_BYTES = 256 * 1024
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
 _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}
@@ -80,6 +81,7 @@ class Codec:
         self._result = JsonType(self._adapter(hints.get("return", Any), "result"), f"the result of {name}")
         arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
         self._arguments = JsonType(arguments, f"an argument of {name}")
+        self._is_result_typed = hints.get("return", Any) not in (Any, object)
         self._may_return_none = _accepts_none(self._result)
 
     @delays_forks
@@ -142,13 +144,15 @@ class Codec:
         return not any(differences(calls[0].arguments, calls[1].arguments))
 
     @delays_forks
-    def encode_result(self, result: object) -> bytes | None:
+    def encode_result(self, result: object, max_bytes: int = MAX_RESULT_BYTES) -> bytes | None:
         """Returns the result as JSON, or None for no result. Raises a permanent PlainFailure, such as WrongResult."""
         if result is None and self._may_return_none:
             return None
         encoded = self._result.encode_unchanged(result) or self._encode_coerced(result)
         is_bytes = self._result.is_base64(encoded)
-        return encode_result(JsonBytesResult(encoded) if is_bytes else JsonResult(encoded), f"{self._name} returned")
+        return encode_result(
+            JsonBytesResult(encoded) if is_bytes else JsonResult(encoded), f"{self._name} returned", max_bytes=max_bytes
+        )
 
     @delays_forks
     def decode_result(self, result: bytes) -> Any:
@@ -195,7 +199,8 @@ class Codec:
             return self._result.encode_coerced(result)
         except (ValidationError, PydanticSerializationError, UnicodeError, ValueChanged) as error:
             why = _describe(_violations(error, "result")) if isinstance(error, ValidationError) else error
-            message = f"{self._name} returned a {type(result).__name__} that does not fit its annotation: {why}"
+            problem = "does not fit its annotation" if self._is_result_typed else "cannot be stored as JSON"
+            message = f"{self._name} returned a value of type {type(result).__name__} that {problem}: {why}"
             raise WrongResult(message, permanent=True) from None
 
     def _adapter(self, annotation: Any, field: str) -> TypeAdapter[Any]:

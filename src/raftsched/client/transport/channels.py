@@ -14,12 +14,13 @@ import grpc.aio
 from google.protobuf.message import Message
 from google.rpc import code_pb2
 
-from raftsched.client.errors import ClientClosed, DeadlineExceeded, OtherEventLoop, RaftschedError, from_rpc
+from raftsched.client.errors import ClientClosed, DeadlineExceeded, OtherEventLoop, Overloaded, RaftschedError, from_rpc
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.host import check_host, note_channel
+from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import (
     CHANNEL_OPTIONS,
     NO_RESPONSE_HEADERS,
@@ -39,6 +40,9 @@ _MAX_EXCHANGES = 32
 # A connection's streams end after this time without an exchange. Until then, they have tasks on the event loop.
 _STREAMS_IDLE_S = 5.0
 _FLUSH_TRIPS = 8
+# Larger requests take turns, or on a slow network they would all time out together. Their attempts get extra time.
+_LARGE_BYTES, _LARGE_AT_ONCE = 1 << 20, 2
+_SLOWEST_BYTES_PER_S = 200_000
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext | None) -> grpc.aio.Channel:
@@ -252,6 +256,25 @@ class ChannelPool(NodePool):
         # The in-process test cluster that the open channels lead to; None for real nodes.
         self._stand_in = stand_in.current
         self._closed = False
+        self._large_slots = LoopLocal(lambda: asyncio.Semaphore(_LARGE_AT_ONCE))
+
+    async def call(
+        self, method: Method[Request, Response], request: Request, *, timeout_s: float, **options: Any
+    ) -> Response:
+        if not hasattr(request, "ByteSize") or (size_bytes := request.ByteSize()) <= _LARGE_BYTES:
+            return await super().call(method, request, timeout_s=timeout_s, **options)
+        now_s, slots = asyncio.get_running_loop().time, self._large_slots.get()
+        deadline_s = now_s() + timeout_s
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                await slots.acquire()
+        except TimeoutError:
+            raise options.get("before") or Overloaded("earlier large requests have taken all the time") from None
+        options["work_s"] = options.get("work_s", 0.0) + min(size_bytes / _SLOWEST_BYTES_PER_S, timeout_s / 2)
+        try:
+            return await super().call(method, request, timeout_s=deadline_s - now_s(), **options)
+        finally:
+            slots.release()
 
     def enter_loop(self) -> None:
         """Binds the pool to the running event loop. It is called before each call.

@@ -18,7 +18,7 @@ from raftsched.v1 import job_pb2
 RETRY_AFTER = "retry_after_ms"
 _PATH = "/raftsched.v1.JobService/SendJobs"
 _TRACE_HEADERS = ("traceparent", "tracestate")
-# The limits of a message and of its `timeout_ms`. The former leaves a margin below job.proto's 1 MiB.
+# The limits of a message and of its `timeout_ms`. A larger message would hold up its stream.
 _MAX_BYTES = 1_040_000
 _MAX_TIMEOUT_MS = 2**32 - 1
 # If a stream has responded this recently, the failure of another one is not the fault of a proxy.

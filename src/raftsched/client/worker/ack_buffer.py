@@ -38,6 +38,8 @@ _FLUSH_AT = 2_000
 # heartbeat cannot overtake a message that is being sent, and because a proxy may close a stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
 _MAX_WINDOW_BYTES = 1 << 20
+# With this much waiting to be sent, no further handler should start.
+_FULL_BYTES = 32 << 20
 _FLUSH_FAILURES_AT = 1_000
 # Error texts force a flush only when they also fill this fraction of the send window. On a fast connection the window
 # is large, so a Fail may exceed `_FLUSH_AT_BYTES`.
@@ -235,6 +237,10 @@ class AckBuffer:
         """Whether results are produced faster than they can be sent: more bytes wait than fit into the send window."""
         return self._waiting_bytes > self._window.size_bytes
 
+    @property
+    def is_full(self) -> bool:
+        return self._waiting_bytes >= _FULL_BYTES
+
     async def wait_confirmed(self) -> None:
         """Flushes the buffer, and returns when every message is confirmed."""
         self.flush()
@@ -245,7 +251,7 @@ class AckBuffer:
     def succeeded(
         self, block: HeldLeaseBlock, execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
     ) -> None:
-        """Buffers a success. This is on the hot path of every execution. `result` is at most 64 KiB."""
+        """Buffers a success. This is on the hot path of every execution."""
         if not block.done_ids:
             self._dirty.append(block)
             self._send_before_timeout(block)
@@ -353,6 +359,12 @@ class AckBuffer:
         if self._confirmed is not None and not (self._sent or self._waiting or self._confirmed.done()):
             self._confirmed.set_result(None)
 
+    def restart_timeouts(self, route: Route) -> None:
+        """Call it when the node has sent a receipt for a fragment, and so is still working on a message."""
+        for sent in self._sent.values():
+            if sent.route is route:
+                sent.overdue_at_s = time.monotonic() + sent.timeout_s
+
     def route_lost(self, route: Route) -> None:
         """Resends the messages that were in flight on a stream that has ended."""
         self._resend([sequence for sequence, sent in self._sent.items() if sent.route is route])
@@ -362,8 +374,8 @@ class AckBuffer:
         self._send_waiting()
 
     def has_unconfirmed_on(self, route: Route, since_s: float = math.inf) -> bool:
-        """Whether a message that was sent on this stream before `since_s` is still unconfirmed."""
-        return any(sent.route is route and sent.sent_s < since_s for sent in self._sent.values())
+        """Whether a message on this stream is unconfirmed, and its timeout began before `since_s`."""
+        return any(sent.route is route and sent.overdue_at_s - sent.timeout_s < since_s for sent in self._sent.values())
 
     def resend_overdue(self) -> None:
         """Resends the messages that were not confirmed in time, on another stream if possible."""

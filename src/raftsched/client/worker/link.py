@@ -233,6 +233,8 @@ class Link:
             cluster_id=self._cluster_id,
             sends_receipts=True,
             uses_exchanges=True,
+            accepts_large_payloads=True,
+            uses_fragments=True,
         )
 
     def welcomed(self, stream: NodeStream, welcome: worker_pb2.Welcome, hello_s: float) -> None:
@@ -276,7 +278,9 @@ class Link:
         if kind == "session_lost":
             self._lose_session(session)
             raise SessionOver(message.session_lost.reason)
-        if not message.confirm.retry:
+        if kind == "fragment_receipt":
+            session.ack_buffer.restart_timeouts(stream)
+        elif not message.confirm.retry:
             self._missed_heartbeats = 0
         if kind == "lease_batch":
             stream.note_response()
@@ -435,6 +439,9 @@ class Link:
         Urgent messages do not come here. They are sent at once, and `fill_exchange` adds everything that was waiting.
         """
         session, home = self.session, self._home
+        if session is not None and session.ack_buffer.is_full:
+            # The caller may be a runner that is about to take the next execution.
+            asyncio.get_running_loop().call_soon(self._stop_prefetching)
         if session is None or home is None:
             return
         buffer = session.ack_buffer
@@ -587,7 +594,8 @@ class Link:
     def _send_heartbeat_on(self, session: Session, stream: NodeStream) -> None:
         if stream.heartbeat_pending_since_s is None:
             stream.heartbeat_pending_since_s = time.monotonic()
-        session.heartbeat(stream, draining=self._draining)
+        arriving = [one.fragments.token for one in self._streams if one.fragments.token]
+        session.heartbeat(stream, draining=self._draining, arriving=arriving)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
         """Sends an extra heartbeat on each stream that is slow to confirm results, to test whether it is alive.

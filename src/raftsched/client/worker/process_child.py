@@ -256,7 +256,7 @@ def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     try:
         if run.join_trace is not None:
             variables.run(run.join_trace)
-        result = encode_result(variables.run(_call, run.function, context, pipe))
+        result = encode_result(variables.run(_call, run.function, context, pipe), max_bytes=context.max_result_bytes)
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:
             _end_fork(error)

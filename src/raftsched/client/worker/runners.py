@@ -480,7 +480,7 @@ class RunnerPool:
                 else:
                     returned = await self._call(handler, context)
                 if returned is not None:
-                    result = encode_result(returned)
+                    result = encode_result(returned, max_bytes=block.max_result_bytes)
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
                 error = as_raised(raised)
             if mode is THREAD and runner.current is not None:
@@ -556,7 +556,8 @@ class RunnerPool:
             return None
         if block.journaled and block.ids[index] in block.journaled:
             return None
-        result, done_block = b"" if returned is None else encode_result(returned), runner.block
+        result = b"" if returned is None else encode_result(returned, max_bytes=done.max_result_bytes)
+        done_block = runner.block
         done_id = done_block.ids[runner.index]
         block.next = index + 1
         if index + 1 >= block.count:
@@ -586,7 +587,7 @@ class RunnerPool:
     async def _call_and_conclude(self, handler: Handler, context: Context) -> bytes:
         """Returns or raises what the worker will report, so that a span around the call records the same."""
         try:
-            result = encode_result(await self._call(handler, context))
+            result = encode_result(await self._call(handler, context), max_bytes=context.max_result_bytes)
         except BaseException as error:
             if (ending := await context.conclude_run(error)) is error:
                 raise

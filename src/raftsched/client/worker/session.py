@@ -150,8 +150,8 @@ class Session:
         retry_s = min(self.heartbeat_timeout_s + exchange_interval_s, self.heartbeat_interval_s)
         return self._heartbeat_s + (retry_s if self._heartbeats else self.heartbeat_interval_s + self._renewal_s)
 
-    def heartbeat(self, route: Route, *, draining: bool = False) -> None:
-        """Sends a heartbeat that lists the fencing tokens of all current leases."""
+    def heartbeat(self, route: Route, *, draining: bool = False, arriving: Sequence[int] = ()) -> None:
+        """Sends a heartbeat that lists the fencing tokens of all current leases, and of the `arriving` ones."""
         now_s = time.monotonic()
         # Forget heartbeats older than the TTL, because their acknowledgement could no longer renew the session.
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
@@ -161,7 +161,7 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
         message.heartbeat.draining = draining
-        message.heartbeat.held_tokens.extend(self._leases.tokens())
+        message.heartbeat.held_tokens.extend([*self._leases.tokens(), *arriving])
         route.send(message)
 
     def renewed(self, route: Route, sequence: int) -> None:

@@ -26,6 +26,7 @@ from raftsched.client.transport.stubs import Metadata
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import StreamCredit
 from raftsched.client.worker.exchanges import Pace, take_exchange
+from raftsched.client.worker.fragments import MAX_WHOLE_BYTES, Fragments
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
@@ -98,7 +99,7 @@ class NodeStream:
     3. `is_half_closed`: after `half_close`, the queued messages are written and the node sends its last responses.
     4. Ended, from any state: `_close` resets the connection's state, and `run` reconnects after a backoff.
 
-    Invariant: the credit, the pace, the settings and the send queue belong to one connection, and the next one starts
+    Invariant: the credit, pace, settings, fragments and send queue belong to one connection, and the next one starts
     without them. The owner resends whatever must not be lost.
     """
 
@@ -114,6 +115,8 @@ class NodeStream:
         self.credit = StreamCredit()
         # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
         self.uses_exchanges = False
+        self._uses_fragments = False
+        self.fragments = Fragments()
         self.pace = Pace()
         # The settings of the latest LeaseBatch, including its `known_kinds`. Empty without exchanges.
         self.settings: list[worker_pb2.JobKind] = []
@@ -164,10 +167,18 @@ class NodeStream:
     def send(self, message: worker_pb2.WorkerMessage) -> None:
         """Queues a serialized copy of the message, so the caller may change the message afterwards."""
         kind = message.WhichOneof("message") or ""
-        self._queue.append((kind, message.SerializeToString()))
+        if len(data := message.SerializeToString()) > MAX_WHOLE_BYTES and kind == "ack" and self._uses_fragments:
+            self.fragments.unsent.append(memoryview(data))
+            self._send_fragment()
+            return
+        self._queue.append((kind, data))
         if kind == "heartbeat":
             self._queue = deque(sorted(self._queue, key=lambda entry: entry[0] in _OVERTAKEN))
         self._wake.set()
+
+    def _send_fragment(self) -> None:
+        if (fragment := self.fragments.take()) is not None:
+            self.send(fragment)
 
     def start_exchange(self) -> None:
         """Makes the stream call `StreamOwner.fill_exchange` and write, as soon as it can. `send` does that too."""
@@ -298,7 +309,16 @@ class NodeStream:
             self._close()
 
     def _receive(self, message: worker_pb2.ServerMessage) -> None:
-        if message.HasField("lease_batch"):
+        kind = message.WhichOneof("message")
+        if kind == "fragment":
+            self.send(worker_pb2.WorkerMessage(fragment_receipt=worker_pb2.FragmentReceipt()))
+            if (whole := self.fragments.add(message.fragment)) is not None:
+                self._receive(whole)
+            return
+        if kind == "fragment_receipt":
+            self.fragments.next_bytes = message.fragment_receipt.next_bytes
+            self._send_fragment()
+        elif kind == "lease_batch":
             batch = message.lease_batch
             if self.uses_exchanges:
                 # A JobKind that is not copied would keep its whole message in memory, with all payloads.
@@ -337,6 +357,7 @@ class NodeStream:
         self._logged_cause = ""
         self.node = response.welcome.node
         self.uses_exchanges = response.welcome.uses_exchanges
+        self._uses_fragments = response.welcome.uses_fragments
         self.credit, self.pace, self.settings = StreamCredit(), Pace(), []
         self.note_response()
         self._owner.welcomed(self, response.welcome, hello_s)
@@ -366,6 +387,7 @@ class NodeStream:
             self._half_close_timer.cancel()
         self._call = None
         self._queue.clear()
+        self.fragments = Fragments()
         self.credit = StreamCredit()
         self.note_response()
         self._ended.set()

@@ -38,7 +38,7 @@ class Application(BaseHTTPRequestHandler):
             HELD.put(("closed", self.headers["Raftsched-Execution-Id"]))
         if order.get("hold") or order.get("hang_up"):
             return
-        body = order.get("body", json.dumps(dict(self.headers))).encode()
+        body = order.get("body", json.dumps(dict(self.headers))).encode().ljust(order.get("size", 0))
         self.send_response(order.get("status", 200))
         for name, value in {"Content-Length": str(len(body)), **order.get("headers", {})}.items():
             self.send_header(name, value)
@@ -100,8 +100,6 @@ def test_the_request_describes_the_execution_and_the_response_is_the_result(clie
         ("application/vnd.api+json", "[2]", [2]),
         ("text/plain", "[2]", b"[2]"),
         ("application/json", "", b""),
-        pytest.param("application/json", json.dumps("x" * 65_534), "x" * 65_534, id="longest"),
-        pytest.param("application/json", json.dumps("x" * 65_535), b'"' + b"x" * 65_535, id="truncated"),
     ],
 )
 def test_only_a_whole_json_response_is_a_json_result(
@@ -109,11 +107,13 @@ def test_only_a_whole_json_response_is_a_json_result(
 ) -> None:
     execution = run(client, {"body": body, "headers": {"Content-Type": content_type}})
     assert client.get_value(execution.id) == value
-    assert client.get_result(execution.id) == body.encode()[:65_536]
+    assert client.get_result(execution.id) == body.encode()
 
 
-def test_a_long_response_still_completes_the_execution(client: SyncClient) -> None:
-    assert client.get_result(run(client, {"body": "x" * 200_000}).id) == b"x" * 65_536
+@pytest.mark.parametrize(("size", "value"), [(4 << 20, 1), ((4 << 20) + 1, b"1".ljust(4 << 20))], ids=["whole", "cut"])
+def test_a_long_response_still_completes_the_execution(client: SyncClient, size: int, value: object) -> None:
+    order = {"body": "1", "size": size, "headers": {"Content-Type": "application/json"}}
+    assert client.get_value(run(client, order).id) == value
 
 
 @pytest.mark.parametrize("headers", [{"Set-Cookie": "a" * 100_000}, {f"X-{number}": "a" for number in range(1_000)}])

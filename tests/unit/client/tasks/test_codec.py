@@ -79,7 +79,7 @@ def test_the_payload_is_what_another_language_would_write() -> None:
         (Any, object(), "arguments"),
         (str, "\ud800", "arguments"),
         (SecretStr, SecretStr("password"), "arguments"),
-        (list[int], [1] * 140_000, "arguments"),
+        (list[str], ["x" * 1_000] * 4_200, "arguments"),
         (subprocess.Popen, None, "value"),
         (Context, None, "value"),
         ("NotImported", None, "function"),
@@ -153,7 +153,8 @@ def test_a_payload_that_does_not_match_the_parameters_fails_permanently(payload:
 
 
 @pytest.mark.parametrize(
-    ("annotation", "result"), [(Receipt, None), (int, "many"), (Any, object()), (str, "x" * 70_000)]
+    ("annotation", "result"),
+    [(Receipt, None), (int, "many"), (Any, object()), pytest.param(str, "x" * 4_200_000, id="too large")],
 )
 def test_a_result_of_the_wrong_type_fails_permanently(annotation: Any, result: object) -> None:
     def work() -> Any:
