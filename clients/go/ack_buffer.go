@@ -15,6 +15,8 @@ const (
 	maxUnconfirmedBytes = 8 * reportBytes
 	confirmTimeout      = 6 * time.Second
 	retryPause          = 100 * time.Millisecond
+	// With this much waiting to be sent, the worker takes no further work.
+	fullBytes = 32 << 20
 	// An outcome should reach the cluster at least this long before its run timeout ends.
 	deadlineMargin = 250 * time.Millisecond
 )
@@ -33,6 +35,8 @@ type ackBuffer struct {
 	// pausedUntil is the uptime before which no report is sent, because a node has asked for a retry.
 	pausedUntil time.Duration
 }
+
+func (b *ackBuffer) isFull() bool { return b.unsent.bytes+b.resends.bytes >= fullBytes }
 
 // report is the outcome of an attempt. If ended is zero, it is only a progress report.
 type report struct {
@@ -145,7 +149,7 @@ func (s *session) addReports(st *stream, queue *reportQueue, now time.Duration) 
 				}
 				s.sequence++
 				st.unconfirmed = append(st.unconfirmed, sentReports{s.sequence, reports, bytes, now})
-				st.add(reportMessage(s.sequence, reports))
+				st.addReport(reportMessage(s.sequence, reports), bytes)
 			}
 		}
 		st.hasReports = true

@@ -36,7 +36,7 @@ func (s *session) take(wasSpare bool) *lease {
 		if !s.valid(now) {
 			break
 		}
-		if now > l.startBy {
+		if now > l.startBy || l.startBy != never && s.isFull() {
 			s.endPrefetch()
 			s.wakeBy(now)
 			break

@@ -24,6 +24,10 @@ import (
 )
 
 const (
+	// Larger requests take turns, or on a slow network they would all time out together. Their attempts get extra time.
+	largeRequestBytes, largeAtOnce = 1 << 20, 2
+	slowestBytesPerSecond          = 200_000
+
 	// The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and
 	// it doubles after each attempt that times out.
 	firstAttemptTimeout = 3 * time.Second
@@ -48,6 +52,8 @@ type Client struct {
 	// harness, if set, responds to the calls in place of nodes.
 	harness *Harness
 	waits   longPolls
+	// largeCalls has an item for each large request in flight.
+	largeCalls chan struct{}
 	// logger is set in the client of a worker or a harness, for the warnings of its executions.
 	logger *slog.Logger
 
@@ -65,7 +71,7 @@ func newClient(config Config, logger *slog.Logger) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	client := &Client{config: config, cursor: mathrand.N(len(config.Nodes))}
+	client := &Client{config: config, cursor: mathrand.N(len(config.Nodes)), largeCalls: make(chan struct{}, largeAtOnce)}
 	for _, address := range config.Nodes {
 		node, err := newNode(config, address)
 		if err != nil {
@@ -95,6 +101,19 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
 		defer cancel()
 	}
+	var uploadTime time.Duration
+	if size := proto.Size(request.(proto.Message)); size > largeRequestBytes {
+		select {
+		case c.largeCalls <- struct{}{}:
+			defer func() { <-c.largeCalls }()
+		case <-ctx.Done():
+			failure := fromRPC(backlogged.Err(), c.config.tokens)
+			failure.cause = ctx.Err()
+			return failure
+		}
+		deadline, _ := ctx.Deadline()
+		uploadTime = min(time.Duration(size)*time.Second/slowestBytesPerSecond, time.Until(deadline)/2)
+	}
 	message := proto.Clone(request.(proto.Message))
 	requestID := c.prepare(message.ProtoReflect())
 	_, isBulk := message.(*pb.BulkCreateJobsRequest)
@@ -104,7 +123,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	// it is more informative. inDoubt means that an earlier attempt of a write may have taken effect.
 	var bestError *Error
 	inDoubt := false
-	timeout, pause := firstAttemptTimeout+timeAtNode(request), firstPause
+	timeout, pause := firstAttemptTimeout+timeAtNode(request)+uploadTime, firstPause
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
 		if isSend {

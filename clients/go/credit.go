@@ -20,7 +20,7 @@ func (s *session) planCredit(home *stream, now time.Duration) {
 		prefetch = max(0, prefetch-len(s.unsent.reports)-len(s.resends.reports))
 	}
 	free, valid := s.Concurrency-s.running-len(s.waiting), s.valid(now)
-	if s.draining {
+	if s.draining || s.isFull() {
 		free, prefetch, tolerated = 0, 0, 0
 	}
 	unassigned := free + tolerated

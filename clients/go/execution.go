@@ -50,7 +50,9 @@ type Execution struct {
 	ctx context.Context
 	// hasJournal means that the cluster keeps a journal under this lease, and hasEntries that earlier runs have used it.
 	hasJournal, hasEntries bool
-	strict                 bool
+	// smallResult means that the cluster is below level 5, and stores no large results.
+	smallResult bool
+	strict      bool
 }
 
 // Client returns the worker's client, for example to create further jobs. It has the worker's token, whose role must

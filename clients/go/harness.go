@@ -186,7 +186,7 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 	}
 	h.results = nil
 	for _, step := range slices.Sorted(maps.Keys(h.Upstreams)) {
-		result, err := encodeResult(h.Upstreams[step])
+		result, err := encodeResult(h.Upstreams[step], maxResultBytes)
 		if err != nil {
 			return nil, invalid("Upstreams", "%q: %v", step, err)
 		}

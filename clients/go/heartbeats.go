@@ -92,6 +92,11 @@ func (s *session) addHeartbeat(st *stream, now time.Duration) {
 	for token := range s.batches {
 		message.HeldTokens = append(message.HeldTokens, token)
 	}
+	for _, one := range s.streams {
+		if one.arriving != 0 {
+			message.HeldTokens = append(message.HeldTokens, one.arriving)
+		}
+	}
 	for l := range s.lingering {
 		if l.awaited && !slices.Contains(message.HeldTokens, l.Token) {
 			message.HeldTokens = append(message.HeldTokens, l.Token)

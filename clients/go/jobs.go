@@ -258,6 +258,9 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 	if err != nil {
 		return nil, invalid("payload", "neither []byte, string nor JSON: %v", err)
 	}
+	if size := len(value.bytes); size > maxPayloadBytes {
+		return nil, invalid("payload", "has %d bytes, and the limit is %d: store the data elsewhere, and send its location", size, maxPayloadBytes)
+	}
 	request := &pb.CreateJobRequest{Job: &pb.Job{Handler: handler, Payload: value.bytes, ContentType: value.contentType()}}
 	for _, option := range options {
 		if option == nil {

@@ -132,6 +132,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			LastProgress: message.Progress[id].GetValue(),
 			client:       s.client,
 			draining:     s.drainBegun,
+			smallResult:  !message.AllowsLargeResults,
 			hasJournal:   message.HasJournals,
 			hasEntries:   message.JournalEntries[id] > 0,
 		}}

@@ -50,6 +50,7 @@ type stream struct {
 	// The heartbeats and reports that the node has not confirmed yet, oldest first.
 	heartbeats  []heartbeat
 	unconfirmed []sentReports
+	fragments
 }
 
 func (st *stream) usable() bool { return st.renewed && !st.closing }
@@ -172,7 +173,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	defer letOthersJoin()
 	hello := &pb.Hello{
 		Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)),
-		SendsReceipts: true, UsesExchanges: true,
+		SendsReceipts: true, UsesExchanges: true, AcceptsLargePayloads: true, UsesFragments: true,
 	}
 	s.locked(func() {
 		hello.Session, hello.ClusterId = s.id, s.cluster
@@ -201,6 +202,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 			s.heartbeatInterval = time.Duration(welcome.HeartbeatIntervalMs) * time.Millisecond
 			s.startedAfter = time.Duration(welcome.StartedAfterMs) * time.Millisecond
 			st.node, st.usesExchanges = welcome.Node, welcome.UsesExchanges
+			st.usesFragments, st.nextBytes = welcome.UsesFragments, firstFragmentBytes
 			s.streams = append(s.streams, st)
 			slices.SortStableFunc(s.streams, func(a, b *stream) int { return cmp.Compare(a.node, b.node) })
 			s.addHeartbeat(st, uptime())
@@ -240,6 +242,10 @@ func (s *session) receive(st *stream, message *pb.ServerMessage) {
 		s.onConfirm(st, message.Confirm)
 	case *pb.ServerMessage_Renewed:
 		s.onRenewed(st, message.Renewed.Sequence)
+	case *pb.ServerMessage_Fragment:
+		s.onFragment(st, message.Fragment)
+	case *pb.ServerMessage_FragmentReceipt:
+		st.onFragmentReceipt(message.FragmentReceipt)
 	case *pb.ServerMessage_Drain:
 		st.closeSend()
 	case *pb.ServerMessage_SessionLost:

@@ -11,7 +11,12 @@ import (
 	pb "raftsched/raftschedv1"
 )
 
-const maxResultBytes = 64 << 10
+const (
+	maxPayloadBytes = 4 << 20
+	maxResultBytes  = 4 << 20
+	// The limit for steps and dedup keys, and for all results below cluster level 5.
+	maxSmallResultBytes = 64 << 10
+)
 
 const (
 	unspecified = pb.ResultEncoding_RESULT_ENCODING_UNSPECIFIED
@@ -63,13 +68,13 @@ func encode(value any) (encoded, error) {
 }
 
 // encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
-func encodeResult(value any) (encoded, error) {
+func encodeResult(value any, maxBytes int) (encoded, error) {
 	result, err := encode(value)
 	if err != nil {
 		return encoded{}, Permanent(fmt.Errorf("the result is not JSON: %w", err))
 	}
-	if size := len(result.bytes); size > maxResultBytes {
-		err = fmt.Errorf("the result has %d bytes, and the limit is %d: store it elsewhere", size, maxResultBytes)
+	if size := len(result.bytes); size > maxBytes {
+		err = fmt.Errorf("the result has %d bytes, and the limit is %d: store it elsewhere", size, maxBytes)
 		return encoded{}, Permanent(WithClass(err, "raftsched.ResultTooLarge"))
 	}
 	return result, nil
@@ -79,9 +84,9 @@ func encodeResult(value any) (encoded, error) {
 // []byte inside an interface is JSON.
 func encodeForDedup[T any](value T) (encoded, error) {
 	if reflect.TypeFor[T]().Kind() == reflect.Interface && any(value) != nil {
-		return encodeResult(&value)
+		return encodeResult(&value, maxSmallResultBytes)
 	}
-	return encodeResult(value)
+	return encodeResult(value, maxSmallResultBytes)
 }
 
 // decodePayload is like decode, except that text is parsed for an `any` whenever it is JSON. Senders may have

@@ -83,7 +83,10 @@ func register[In, Out any](w *Worker, name string, strict bool, function func(co
 		if err != nil {
 			return encoded{}, err
 		}
-		return encodeResult(output)
+		if e.smallResult {
+			return encodeResult(output, maxSmallResultBytes)
+		}
+		return encodeResult(output, maxResultBytes)
 	}
 	w.registered[name] = registration{erased, strict}
 }

@@ -218,7 +218,8 @@ type SpawnChildrenRequest struct {
 	Upload uint32 `protobuf:"varint,4,opt,name=upload,proto3" json:"upload,omitempty"`
 	// The number of jobs in the upload's earlier pages. Send a page once the previous one is confirmed.
 	Offset uint32 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`
-	// Up to 1,000 jobs, of up to 1 MiB together. An empty first page only asks whether the spawn exists. A child has no
+	// Up to 1,000 jobs of up to 1 MiB together, or a single job of any valid size.
+	// An empty first page only asks whether the spawn exists. A child has no
 	// name, and runs once: at run_at, after delay, or else at once. It lives in its parent's namespace, and inherits the
 	// parent's tenant and labels where it sets none of its own.
 	Jobs []*Job `protobuf:"bytes,6,rep,name=jobs,proto3" json:"jobs,omitempty"`

@@ -3138,7 +3138,7 @@ func (x *GetResultRequest) GetRead() *ReadOptions {
 
 type GetResultResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Up to 64 KiB.
+	// Up to 4 MiB.
 	Result []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
 	Index  uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// Since 0.4.0.

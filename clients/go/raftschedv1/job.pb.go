@@ -892,7 +892,7 @@ type Job struct {
 	Name *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	// The function a worker runs, such as "reports.nightly". 1–200 characters of [A-Za-z0-9_.:/-].
 	Handler string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Up to 256 KiB, passed to the handler unchanged.
+	// Up to 4 MiB, or 256 KiB below cluster level 5. It is passed to the handler unchanged.
 	Payload []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	// "application/octet-stream" when empty.
 	ContentType string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
@@ -1006,6 +1006,8 @@ type Job struct {
 	MaxDelay *durationpb.Duration `protobuf:"bytes,61,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	// The number of creates that a job with a key stands for, including the first. Ignored in requests.
 	Sends uint64 `protobuf:"varint,62,opt,name=sends,proto3" json:"sends,omitempty"`
+	// Output only. Only GetJob returns a payload above 256 KiB. Other calls leave it empty, and give its size here.
+	OmittedPayloadBytes uint32 `protobuf:"varint,64,opt,name=omitted_payload_bytes,json=omittedPayloadBytes,proto3" json:"omitted_payload_bytes,omitempty"`
 	// The average number of executions with this job's concurrency_key that are leased per second, as in
 	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
 	// Since 0.4.0.
@@ -1456,6 +1458,13 @@ func (x *Job) GetMaxDelay() *durationpb.Duration {
 func (x *Job) GetSends() uint64 {
 	if x != nil {
 		return x.Sends
+	}
+	return 0
+}
+
+func (x *Job) GetOmittedPayloadBytes() uint32 {
+	if x != nil {
+		return x.OmittedPayloadBytes
 	}
 	return 0
 }
@@ -2472,7 +2481,7 @@ func (x *BatchCreateJobsResponse) GetMerged() []bool {
 
 type BulkCreateJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1–1,000, up to 1 MiB together.
+	// 1–1,000, up to 5 MiB together.
 	Requests      []*CreateJobRequest `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2562,7 +2571,7 @@ func (x *BulkCreateJobsResponse) GetOutcomes() []*CreateOutcome {
 
 type SendJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1–1,000, up to 1 MiB together. Each is authorized, counted against the caller's rate, and created by itself.
+	// 1–1,000, up to 5 MiB together. Each is authorized, counted against the caller's rate, and created by itself.
 	Sends []*Send `protobuf:"bytes,1,rep,name=sends,proto3" json:"sends,omitempty"`
 	// How long the caller waits for the response. 0 means no limit.
 	TimeoutMs     uint32 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
@@ -4778,7 +4787,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x14\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\x15\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4851,7 +4860,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"if_running\x18< \x01(\x0e2\x17.raftsched.v1.IfRunningR\tifRunning\x126\n" +
 	"\tmax_delay\x18= \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x12\x14\n" +
-	"\x05sends\x18> \x01(\x04R\x05sends\x123\n" +
+	"\x05sends\x18> \x01(\x04R\x05sends\x122\n" +
+	"\x15omitted_payload_bytes\x18@ \x01(\rR\x13omittedPayloadBytes\x123\n" +
 	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

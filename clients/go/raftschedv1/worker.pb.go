@@ -159,6 +159,8 @@ type WorkerMessage struct {
 	//	*WorkerMessage_Goodbye
 	//	*WorkerMessage_Receipt
 	//	*WorkerMessage_Exchange
+	//	*WorkerMessage_Fragment
+	//	*WorkerMessage_FragmentReceipt
 	Message       isWorkerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -300,6 +302,24 @@ func (x *WorkerMessage) GetExchange() *WorkerExchange {
 	return nil
 }
 
+func (x *WorkerMessage) GetFragment() *Fragment {
+	if x != nil {
+		if x, ok := x.Message.(*WorkerMessage_Fragment); ok {
+			return x.Fragment
+		}
+	}
+	return nil
+}
+
+func (x *WorkerMessage) GetFragmentReceipt() *FragmentReceipt {
+	if x != nil {
+		if x, ok := x.Message.(*WorkerMessage_FragmentReceipt); ok {
+			return x.FragmentReceipt
+		}
+	}
+	return nil
+}
+
 type isWorkerMessage_Message interface {
 	isWorkerMessage_Message()
 }
@@ -353,6 +373,15 @@ type WorkerMessage_Exchange struct {
 	Exchange *WorkerExchange `protobuf:"bytes,11,opt,name=exchange,proto3,oneof"`
 }
 
+type WorkerMessage_Fragment struct {
+	// Both only after a Welcome with `uses_fragments`. Since 0.5.0.
+	Fragment *Fragment `protobuf:"bytes,12,opt,name=fragment,proto3,oneof"`
+}
+
+type WorkerMessage_FragmentReceipt struct {
+	FragmentReceipt *FragmentReceipt `protobuf:"bytes,13,opt,name=fragment_receipt,json=fragmentReceipt,proto3,oneof"`
+}
+
 func (*WorkerMessage_Hello) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Credit) isWorkerMessage_Message() {}
@@ -375,6 +404,10 @@ func (*WorkerMessage_Receipt) isWorkerMessage_Message() {}
 
 func (*WorkerMessage_Exchange) isWorkerMessage_Message() {}
 
+func (*WorkerMessage_Fragment) isWorkerMessage_Message() {}
+
+func (*WorkerMessage_FragmentReceipt) isWorkerMessage_Message() {}
+
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -387,6 +420,8 @@ type ServerMessage struct {
 	//	*ServerMessage_Drain
 	//	*ServerMessage_SessionLost
 	//	*ServerMessage_Exchange
+	//	*ServerMessage_Fragment
+	//	*ServerMessage_FragmentReceipt
 	Message       isServerMessage_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -501,6 +536,24 @@ func (x *ServerMessage) GetExchange() *NodeExchange {
 	return nil
 }
 
+func (x *ServerMessage) GetFragment() *Fragment {
+	if x != nil {
+		if x, ok := x.Message.(*ServerMessage_Fragment); ok {
+			return x.Fragment
+		}
+	}
+	return nil
+}
+
+func (x *ServerMessage) GetFragmentReceipt() *FragmentReceipt {
+	if x != nil {
+		if x, ok := x.Message.(*ServerMessage_FragmentReceipt); ok {
+			return x.FragmentReceipt
+		}
+	}
+	return nil
+}
+
 type isServerMessage_Message interface {
 	isServerMessage_Message()
 }
@@ -542,6 +595,15 @@ type ServerMessage_Exchange struct {
 	Exchange *NodeExchange `protobuf:"bytes,8,opt,name=exchange,proto3,oneof"`
 }
 
+type ServerMessage_Fragment struct {
+	// Both only after a Hello with `uses_fragments`. Since 0.5.0.
+	Fragment *Fragment `protobuf:"bytes,9,opt,name=fragment,proto3,oneof"`
+}
+
+type ServerMessage_FragmentReceipt struct {
+	FragmentReceipt *FragmentReceipt `protobuf:"bytes,10,opt,name=fragment_receipt,json=fragmentReceipt,proto3,oneof"`
+}
+
 func (*ServerMessage_Welcome) isServerMessage_Message() {}
 
 func (*ServerMessage_LeaseBatch) isServerMessage_Message() {}
@@ -558,6 +620,121 @@ func (*ServerMessage_SessionLost) isServerMessage_Message() {}
 
 func (*ServerMessage_Exchange) isServerMessage_Message() {}
 
+func (*ServerMessage_Fragment) isServerMessage_Message() {}
+
+func (*ServerMessage_FragmentReceipt) isServerMessage_Message() {}
+
+// The next bytes of a serialized ServerMessage with a LeaseBatch, or of a serialized WorkerMessage with an Ack. Each
+// direction of a stream has one fragment in flight, so that heartbeats and their responses wait only briefly.
+type Fragment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	// How many bytes of the message follow. At 0, handle the message as if it had arrived whole.
+	RemainingBytes uint32 `protobuf:"varint,2,opt,name=remaining_bytes,json=remainingBytes,proto3" json:"remaining_bytes,omitempty"`
+	// Only from the node: the lease's fencing token. List it in heartbeats from the first fragment on.
+	Token         uint64 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fragment) Reset() {
+	*x = Fragment{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fragment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fragment) ProtoMessage() {}
+
+func (x *Fragment) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fragment.ProtoReflect.Descriptor instead.
+func (*Fragment) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Fragment) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *Fragment) GetRemainingBytes() uint32 {
+	if x != nil {
+		return x.RemainingBytes
+	}
+	return 0
+}
+
+func (x *Fragment) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+// Responds to each Fragment, also to the last one of a message.
+type FragmentReceipt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only from the node: the most data in the worker's next fragment. The first on a stream may have 32 KiB. 0 means
+	// that the node is still busy, and that another receipt follows.
+	NextBytes     uint32 `protobuf:"varint,1,opt,name=next_bytes,json=nextBytes,proto3" json:"next_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FragmentReceipt) Reset() {
+	*x = FragmentReceipt{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FragmentReceipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FragmentReceipt) ProtoMessage() {}
+
+func (x *FragmentReceipt) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FragmentReceipt.ProtoReflect.Descriptor instead.
+func (*FragmentReceipt) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *FragmentReceipt) GetNextBytes() uint32 {
+	if x != nil {
+		return x.NextBytes
+	}
+	return 0
+}
+
 // Everything that a worker has to say, in one message. The node handles it in one round.
 type WorkerExchange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -569,7 +746,7 @@ type WorkerExchange struct {
 
 func (x *WorkerExchange) Reset() {
 	*x = WorkerExchange{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +758,7 @@ func (x *WorkerExchange) String() string {
 func (*WorkerExchange) ProtoMessage() {}
 
 func (x *WorkerExchange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[2]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +771,7 @@ func (x *WorkerExchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerExchange.ProtoReflect.Descriptor instead.
 func (*WorkerExchange) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *WorkerExchange) GetMessages() []*WorkerMessage {
@@ -618,7 +795,7 @@ type NodeExchange struct {
 
 func (x *NodeExchange) Reset() {
 	*x = NodeExchange{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -630,7 +807,7 @@ func (x *NodeExchange) String() string {
 func (*NodeExchange) ProtoMessage() {}
 
 func (x *NodeExchange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[3]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -643,7 +820,7 @@ func (x *NodeExchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExchange.ProtoReflect.Descriptor instead.
 func (*NodeExchange) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeExchange) GetMessages() []*ServerMessage {
@@ -681,13 +858,17 @@ type Hello struct {
 	// True if the worker understands NodeExchange, LeaseBatch.known_kinds, LeaseBatch.tenants and
 	// CancelExecution.awaits_stop. Since 0.5.0.
 	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
+	// Without it, the session is leased no payload above 256 KiB. Since 0.5.0.
+	AcceptsLargePayloads bool `protobuf:"varint,8,opt,name=accepts_large_payloads,json=acceptsLargePayloads,proto3" json:"accepts_large_payloads,omitempty"`
+	// True if the worker understands Fragment. A LeaseBatch with such a payload then arrives in fragments. Since 0.5.0.
+	UsesFragments bool `protobuf:"varint,9,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +880,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[4]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +893,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Hello) GetWorker() string {
@@ -764,6 +945,20 @@ func (x *Hello) GetUsesExchanges() bool {
 	return false
 }
 
+func (x *Hello) GetAcceptsLargePayloads() bool {
+	if x != nil {
+		return x.AcceptsLargePayloads
+	}
+	return false
+}
+
+func (x *Hello) GetUsesFragments() bool {
+	if x != nil {
+		return x.UsesFragments
+	}
+	return false
+}
+
 type Welcome struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -780,13 +975,15 @@ type Welcome struct {
 	// True if the Hello has offered exchanges, and this node supports them. Otherwise send each message alone. Since
 	// 0.5.0.
 	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
+	// True if the Hello has offered fragments, and this node supports them. Since 0.5.0.
+	UsesFragments bool `protobuf:"varint,8,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -798,7 +995,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[5]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -811,7 +1008,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Welcome) GetSession() uint64 {
@@ -863,6 +1060,13 @@ func (x *Welcome) GetUsesExchanges() bool {
 	return false
 }
 
+func (x *Welcome) GetUsesFragments() bool {
+	if x != nil {
+		return x.UsesFragments
+	}
+	return false
+}
+
 // The total number of executions that the node may send on this stream, counted from the stream's start. The value is
 // cumulative, so a repeated message grants nothing twice.
 type Credit struct {
@@ -880,7 +1084,7 @@ type Credit struct {
 
 func (x *Credit) Reset() {
 	*x = Credit{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1096,7 @@ func (x *Credit) String() string {
 func (*Credit) ProtoMessage() {}
 
 func (x *Credit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[6]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1109,7 @@ func (x *Credit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credit.ProtoReflect.Descriptor instead.
 func (*Credit) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Credit) GetTotal() uint64 {
@@ -966,13 +1170,15 @@ type LeaseBatch struct {
 	HasJournals bool `protobuf:"varint,15,opt,name=has_journals,json=hasJournals,proto3" json:"has_journals,omitempty"`
 	// The number of entries in each journal that is not empty, by execution id. Since 0.5.0.
 	JournalEntries map[uint64]uint32 `protobuf:"bytes,16,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// True if a result may have 4 MiB, as from cluster level 5 on. Otherwise the limit is 64 KiB. Since 0.5.0.
+	AllowsLargeResults bool `protobuf:"varint,17,opt,name=allows_large_results,json=allowsLargeResults,proto3" json:"allows_large_results,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
 	*x = LeaseBatch{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1190,7 @@ func (x *LeaseBatch) String() string {
 func (*LeaseBatch) ProtoMessage() {}
 
 func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1203,7 @@ func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseBatch.ProtoReflect.Descriptor instead.
 func (*LeaseBatch) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseBatch) GetToken() uint64 {
@@ -1112,6 +1318,13 @@ func (x *LeaseBatch) GetJournalEntries() map[uint64]uint32 {
 	return nil
 }
 
+func (x *LeaseBatch) GetAllowsLargeResults() bool {
+	if x != nil {
+		return x.AllowsLargeResults
+	}
+	return false
+}
+
 // The W3C trace context of the call that led to some executions of a batch.
 type TraceContext struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -1127,7 +1340,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1352,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1365,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TraceContext) GetExecutionIds() []uint64 {
@@ -1193,7 +1406,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1418,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1431,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Receipt) GetToken() uint64 {
@@ -1240,7 +1453,7 @@ type Upstreams struct {
 
 func (x *Upstreams) Reset() {
 	*x = Upstreams{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1465,7 @@ func (x *Upstreams) String() string {
 func (*Upstreams) ProtoMessage() {}
 
 func (x *Upstreams) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1478,7 @@ func (x *Upstreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstreams.ProtoReflect.Descriptor instead.
 func (*Upstreams) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Upstreams) GetExecutionId() uint64 {
@@ -1306,7 +1519,7 @@ type UpstreamExecution struct {
 
 func (x *UpstreamExecution) Reset() {
 	*x = UpstreamExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1531,7 @@ func (x *UpstreamExecution) String() string {
 func (*UpstreamExecution) ProtoMessage() {}
 
 func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1544,7 @@ func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamExecution.ProtoReflect.Descriptor instead.
 func (*UpstreamExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpstreamExecution) GetNode() string {
@@ -1393,7 +1606,7 @@ type JobKind struct {
 
 func (x *JobKind) Reset() {
 	*x = JobKind{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1618,7 @@ func (x *JobKind) String() string {
 func (*JobKind) ProtoMessage() {}
 
 func (x *JobKind) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1631,7 @@ func (x *JobKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobKind.ProtoReflect.Descriptor instead.
 func (*JobKind) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *JobKind) GetNamespace() string {
@@ -1481,7 +1694,7 @@ type LeasedExecutions struct {
 
 func (x *LeasedExecutions) Reset() {
 	*x = LeasedExecutions{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1706,7 @@ func (x *LeasedExecutions) String() string {
 func (*LeasedExecutions) ProtoMessage() {}
 
 func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1719,7 @@ func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasedExecutions.ProtoReflect.Descriptor instead.
 func (*LeasedExecutions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeasedExecutions) GetToken() uint64 {
@@ -1536,7 +1749,7 @@ type Started struct {
 
 func (x *Started) Reset() {
 	*x = Started{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1761,7 @@ func (x *Started) String() string {
 func (*Started) ProtoMessage() {}
 
 func (x *Started) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1774,7 @@ func (x *Started) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Started.ProtoReflect.Descriptor instead.
 func (*Started) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Started) GetLeases() []*LeasedExecutions {
@@ -1595,7 +1808,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1820,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1833,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -1655,7 +1868,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1880,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1893,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Renewed) GetSequence() uint64 {
@@ -1705,7 +1918,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1930,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1943,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Ack) GetSequence() uint64 {
@@ -1761,7 +1974,7 @@ type Completed struct {
 	// Times by the worker's clock. Both columns need one value for each execution.
 	StartedMs []int64 `protobuf:"varint,3,rep,packed,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	EndedMs   []int64 `protobuf:"varint,4,rep,packed,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	// Empty if no handler returned a result; otherwise one for each execution. A result above 64 KiB fails its execution
+	// Empty if no handler returned a result; otherwise one for each execution. A result above the limit fails its execution
 	// permanently, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.
 	Results [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
 	// Empty, or one for each of `results`. Stored from cluster level 4 on; earlier nodes ignore it. Since 0.4.0.
@@ -1772,7 +1985,7 @@ type Completed struct {
 
 func (x *Completed) Reset() {
 	*x = Completed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1997,7 @@ func (x *Completed) String() string {
 func (*Completed) ProtoMessage() {}
 
 func (x *Completed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +2010,7 @@ func (x *Completed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completed.ProtoReflect.Descriptor instead.
 func (*Completed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Completed) GetToken() uint64 {
@@ -1857,7 +2070,7 @@ type Fail struct {
 
 func (x *Fail) Reset() {
 	*x = Fail{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1869,7 +2082,7 @@ func (x *Fail) String() string {
 func (*Fail) ProtoMessage() {}
 
 func (x *Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1882,7 +2095,7 @@ func (x *Fail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fail.ProtoReflect.Descriptor instead.
 func (*Fail) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Fail) GetSequence() uint64 {
@@ -1940,7 +2153,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1952,7 +2165,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1965,7 +2178,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Failure) GetToken() uint64 {
@@ -2055,7 +2268,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +2280,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +2293,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Note) GetToken() uint64 {
@@ -2128,7 +2341,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2353,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2366,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -2203,7 +2416,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2428,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2441,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -2277,7 +2490,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2289,7 +2502,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2302,7 +2515,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -2352,7 +2565,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2364,7 +2577,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2377,7 +2590,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -2403,7 +2616,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2628,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2641,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -2451,7 +2664,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2676,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2689,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -2494,7 +2707,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2506,7 +2719,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2519,7 +2732,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 type SessionLost struct {
@@ -2531,7 +2744,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2756,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2769,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -2570,7 +2783,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xcc\x04\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xce\x05\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -2583,8 +2796,10 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\agoodbye\x18\t \x01(\v2\x15.raftsched.v1.GoodbyeH\x00R\agoodbye\x121\n" +
 	"\areceipt\x18\n" +
 	" \x01(\v2\x15.raftsched.v1.ReceiptH\x00R\areceipt\x12:\n" +
-	"\bexchange\x18\v \x01(\v2\x1c.raftsched.v1.WorkerExchangeH\x00R\bexchangeB\t\n" +
-	"\amessage\"\xe3\x03\n" +
+	"\bexchange\x18\v \x01(\v2\x1c.raftsched.v1.WorkerExchangeH\x00R\bexchange\x124\n" +
+	"\bfragment\x18\f \x01(\v2\x16.raftsched.v1.FragmentH\x00R\bfragment\x12J\n" +
+	"\x10fragment_receipt\x18\r \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceiptB\t\n" +
+	"\amessage\"\xe5\x04\n" +
 	"\rServerMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.raftsched.v1.WelcomeH\x00R\awelcome\x12;\n" +
 	"\vlease_batch\x18\x02 \x01(\v2\x18.raftsched.v1.LeaseBatchH\x00R\n" +
@@ -2594,14 +2809,24 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x10cancel_execution\x18\x05 \x01(\v2\x1d.raftsched.v1.CancelExecutionH\x00R\x0fcancelExecution\x12+\n" +
 	"\x05drain\x18\x06 \x01(\v2\x13.raftsched.v1.DrainH\x00R\x05drain\x12>\n" +
 	"\fsession_lost\x18\a \x01(\v2\x19.raftsched.v1.SessionLostH\x00R\vsessionLost\x128\n" +
-	"\bexchange\x18\b \x01(\v2\x1a.raftsched.v1.NodeExchangeH\x00R\bexchangeB\t\n" +
-	"\amessage\"I\n" +
+	"\bexchange\x18\b \x01(\v2\x1a.raftsched.v1.NodeExchangeH\x00R\bexchange\x124\n" +
+	"\bfragment\x18\t \x01(\v2\x16.raftsched.v1.FragmentH\x00R\bfragment\x12J\n" +
+	"\x10fragment_receipt\x18\n" +
+	" \x01(\v2\x1d.raftsched.v1.FragmentReceiptH\x00R\x0ffragmentReceiptB\t\n" +
+	"\amessage\"]\n" +
+	"\bFragment\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12'\n" +
+	"\x0fremaining_bytes\x18\x02 \x01(\rR\x0eremainingBytes\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\x06R\x05token\"0\n" +
+	"\x0fFragmentReceipt\x12\x1d\n" +
+	"\n" +
+	"next_bytes\x18\x01 \x01(\rR\tnextBytes\"I\n" +
 	"\x0eWorkerExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.WorkerMessageR\bmessages\"h\n" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xda\x01\n" +
+	"intervalMs\"\xb7\x02\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -2610,7 +2835,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bhandlers\x18\x05 \x03(\tR\bhandlers\x12%\n" +
 	"\x0esends_receipts\x18\x06 \x01(\bR\rsendsReceipts\x12%\n" +
-	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\"\x81\x02\n" +
+	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\x124\n" +
+	"\x16accepts_large_payloads\x18\b \x01(\bR\x14acceptsLargePayloads\x12%\n" +
+	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\"\xa8\x02\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12$\n" +
@@ -2619,11 +2846,12 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x10started_after_ms\x18\x05 \x01(\rR\x0estartedAfterMs\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x12%\n" +
-	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\"V\n" +
+	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\x12%\n" +
+	"\x0euses_fragments\x18\b \x01(\bR\rusesFragments\"V\n" +
 	"\x06Credit\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1a\n" +
 	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\x12\x1a\n" +
-	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xb9\x06\n" +
+	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xeb\x06\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -2643,7 +2871,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"knownKinds\x12\x18\n" +
 	"\atenants\x18\x0e \x03(\tR\atenants\x12!\n" +
 	"\fhas_journals\x18\x0f \x01(\bR\vhasJournals\x12U\n" +
-	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x1aY\n" +
+	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x120\n" +
+	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
@@ -2789,92 +3018,98 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(CancelReason)(0),         // 1: raftsched.v1.CancelReason
 	(*WorkerMessage)(nil),     // 2: raftsched.v1.WorkerMessage
 	(*ServerMessage)(nil),     // 3: raftsched.v1.ServerMessage
-	(*WorkerExchange)(nil),    // 4: raftsched.v1.WorkerExchange
-	(*NodeExchange)(nil),      // 5: raftsched.v1.NodeExchange
-	(*Hello)(nil),             // 6: raftsched.v1.Hello
-	(*Welcome)(nil),           // 7: raftsched.v1.Welcome
-	(*Credit)(nil),            // 8: raftsched.v1.Credit
-	(*LeaseBatch)(nil),        // 9: raftsched.v1.LeaseBatch
-	(*TraceContext)(nil),      // 10: raftsched.v1.TraceContext
-	(*Receipt)(nil),           // 11: raftsched.v1.Receipt
-	(*Upstreams)(nil),         // 12: raftsched.v1.Upstreams
-	(*UpstreamExecution)(nil), // 13: raftsched.v1.UpstreamExecution
-	(*JobKind)(nil),           // 14: raftsched.v1.JobKind
-	(*LeasedExecutions)(nil),  // 15: raftsched.v1.LeasedExecutions
-	(*Started)(nil),           // 16: raftsched.v1.Started
-	(*Heartbeat)(nil),         // 17: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 18: raftsched.v1.Renewed
-	(*Ack)(nil),               // 19: raftsched.v1.Ack
-	(*Completed)(nil),         // 20: raftsched.v1.Completed
-	(*Fail)(nil),              // 21: raftsched.v1.Fail
-	(*Failure)(nil),           // 22: raftsched.v1.Failure
-	(*Note)(nil),              // 23: raftsched.v1.Note
-	(*ProgressReport)(nil),    // 24: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 25: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 26: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 27: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 28: raftsched.v1.Release
-	(*Goodbye)(nil),           // 29: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 30: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 31: raftsched.v1.SessionLost
-	nil,                       // 32: raftsched.v1.LeaseBatch.ProgressEntry
-	nil,                       // 33: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 34: raftsched.v1.ResultEncoding
+	(*Fragment)(nil),          // 4: raftsched.v1.Fragment
+	(*FragmentReceipt)(nil),   // 5: raftsched.v1.FragmentReceipt
+	(*WorkerExchange)(nil),    // 6: raftsched.v1.WorkerExchange
+	(*NodeExchange)(nil),      // 7: raftsched.v1.NodeExchange
+	(*Hello)(nil),             // 8: raftsched.v1.Hello
+	(*Welcome)(nil),           // 9: raftsched.v1.Welcome
+	(*Credit)(nil),            // 10: raftsched.v1.Credit
+	(*LeaseBatch)(nil),        // 11: raftsched.v1.LeaseBatch
+	(*TraceContext)(nil),      // 12: raftsched.v1.TraceContext
+	(*Receipt)(nil),           // 13: raftsched.v1.Receipt
+	(*Upstreams)(nil),         // 14: raftsched.v1.Upstreams
+	(*UpstreamExecution)(nil), // 15: raftsched.v1.UpstreamExecution
+	(*JobKind)(nil),           // 16: raftsched.v1.JobKind
+	(*LeasedExecutions)(nil),  // 17: raftsched.v1.LeasedExecutions
+	(*Started)(nil),           // 18: raftsched.v1.Started
+	(*Heartbeat)(nil),         // 19: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 20: raftsched.v1.Renewed
+	(*Ack)(nil),               // 21: raftsched.v1.Ack
+	(*Completed)(nil),         // 22: raftsched.v1.Completed
+	(*Fail)(nil),              // 23: raftsched.v1.Fail
+	(*Failure)(nil),           // 24: raftsched.v1.Failure
+	(*Note)(nil),              // 25: raftsched.v1.Note
+	(*ProgressReport)(nil),    // 26: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 27: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 28: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 29: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 30: raftsched.v1.Release
+	(*Goodbye)(nil),           // 31: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 32: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 33: raftsched.v1.SessionLost
+	nil,                       // 34: raftsched.v1.LeaseBatch.ProgressEntry
+	nil,                       // 35: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 36: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
-	6,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
-	8,  // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
-	16, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	17, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	19, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	21, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	27, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	28, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	29, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
-	11, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
-	4,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
-	7,  // 11: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
-	9,  // 12: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	25, // 13: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	18, // 14: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	26, // 15: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	30, // 16: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	31, // 17: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
-	5,  // 18: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
-	2,  // 19: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
-	3,  // 20: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
-	14, // 21: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
-	12, // 22: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
-	10, // 23: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	32, // 24: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	33, // 25: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
-	13, // 26: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	13, // 27: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 28: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	15, // 29: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	20, // 30: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	23, // 31: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	34, // 32: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	22, // 33: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	23, // 34: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	24, // 35: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	15, // 36: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 37: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	15, // 38: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	24, // 39: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 40: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 41: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	41, // [41:42] is the sub-list for method output_type
-	40, // [40:41] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	8,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
+	10, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
+	18, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
+	19, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	21, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	23, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	29, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	30, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	31, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	13, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
+	6,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
+	4,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
+	5,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
+	9,  // 13: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
+	11, // 14: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
+	27, // 15: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	20, // 16: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	28, // 17: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	32, // 18: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	33, // 19: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	7,  // 20: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
+	4,  // 21: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
+	5,  // 22: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
+	2,  // 23: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
+	3,  // 24: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
+	16, // 25: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
+	14, // 26: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
+	12, // 27: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
+	34, // 28: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	35, // 29: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	15, // 30: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	15, // 31: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 32: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	17, // 33: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	22, // 34: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	25, // 35: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	36, // 36: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	24, // 37: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	25, // 38: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	26, // 39: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	17, // 40: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 41: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	17, // 42: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	26, // 43: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 44: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 45: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	45, // [45:46] is the sub-list for method output_type
+	44, // [44:45] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -2895,6 +3130,8 @@ func file_raftsched_v1_worker_proto_init() {
 		(*WorkerMessage_Goodbye)(nil),
 		(*WorkerMessage_Receipt)(nil),
 		(*WorkerMessage_Exchange)(nil),
+		(*WorkerMessage_Fragment)(nil),
+		(*WorkerMessage_FragmentReceipt)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[1].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
@@ -2905,6 +3142,8 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_Drain)(nil),
 		(*ServerMessage_SessionLost)(nil),
 		(*ServerMessage_Exchange)(nil),
+		(*ServerMessage_Fragment)(nil),
+		(*ServerMessage_FragmentReceipt)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2912,7 +3151,7 @@ func file_raftsched_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

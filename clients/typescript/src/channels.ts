@@ -34,6 +34,7 @@ import {
   CreateJobRequestSchema,
   ReadOptionsSchema,
 } from "./gen/raftsched/v1/job_pb.js";
+import { LARGE_REQUEST_BYTES, LargeCalls, SLOWEST_BYTES_PER_MS } from "./large-calls.js";
 import { checkMessage, checkOptions, type Shape } from "./options.js";
 import { Sender } from "./send-streams.js";
 import { addToJson } from "./stringify.js";
@@ -72,6 +73,7 @@ interface Node {
 
 export class Channels {
   readonly #dialer: Dialer;
+  readonly #largeCalls = new LargeCalls();
   readonly #nodes: Node[];
   #cursor: number;
   /** The highest Raft index in any response. Reads send it as their minimum index. */
@@ -106,14 +108,29 @@ export class Channels {
     checkOptions(options, CALL_OPTIONS);
     const { signal, timeoutMs = this.#dialer.timeoutMs } = options;
     const deadlineMs = performance.now() + checkedMs("timeoutMs", timeoutMs);
-    const { encoded, requestId } = this.#prepare(method.input, request);
+    const prepared = this.#prepare(method.input, request);
+    const { length } = prepared.encoded;
+    const attempts = (extraMs: number) => this.#attempts(method, prepared, extraMs, deadlineMs, signal);
+    if (length <= LARGE_REQUEST_BYTES) return await attempts(timeAtNodeMs(method, request));
+    const uploadMs = Math.min(length / SLOWEST_BYTES_PER_MS, timeoutMs / 2);
+    return await this.#largeCalls.run(() => attempts(uploadMs), timeoutMs, signal);
+  }
+
+  /** Tries one node after another. The first attempt gets `extraMs` more than usual. */
+  async #attempts<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    { encoded, requestId }: { encoded: Attempt["request"]; requestId?: string },
+    extraMs: number,
+    deadlineMs: number,
+    signal?: AbortSignal,
+  ): Promise<MessageShape<O>> {
     const trace = currentTrace();
     const isCreate = method.input.typeName === CreateJobRequestSchema.typeName;
     // `bestError` is thrown if the call runs out of time. An error from a node is preferred to a network error, because
     // it is more informative. `inDoubt` means that an earlier attempt of a write may have taken effect.
     let bestError: RaftschedError | undefined;
     let inDoubt = false;
-    let attemptTimeoutMs = FIRST_ATTEMPT_MS + timeAtNodeMs(method, request);
+    let attemptTimeoutMs = FIRST_ATTEMPT_MS + extraMs;
     let pauseMs = FIRST_PAUSE_MS;
     for (let attempts = 1; !bestError || performance.now() < deadlineMs; attempts++) {
       signal?.throwIfAborted();

@@ -6,7 +6,7 @@ import { checkedMs } from "./config.js";
 import { invalid } from "./errors.js";
 import { type Job, JobSchema } from "./gen/raftsched/v1/job_pb.js";
 import { checkMessage, checkOptions, type Shape, shapeOf } from "./options.js";
-import { CONTENT_TYPES, type Decoder, encode } from "./values.js";
+import { CONTENT_TYPES, type Decoder, encode, MAX_PAYLOAD_BYTES } from "./values.js";
 
 type JobInit = Exclude<MessageInitShape<typeof JobSchema>, Job>;
 
@@ -59,6 +59,10 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
   // Options that are copied from a Job message have "" for no key.
   if (options.key === "" && !options.$typeName) throw invalid("key", "must not be empty");
   const { payload, contentType } = encodePayload(options.payload);
+  if (payload.length > MAX_PAYLOAD_BYTES) {
+    const advice = "store the data elsewhere, and send its location";
+    throw invalid("payload", `has ${payload.length} bytes, and the limit is ${MAX_PAYLOAD_BYTES}: ${advice}`);
+  }
   const job: JobInit = { ...fields, handler, payload, contentType: options.contentType ?? contentType };
   job.schedule = scheduleOf(options) ?? (needsSchedule ? { case: "delay", value: {} } : undefined);
   job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;

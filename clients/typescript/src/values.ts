@@ -4,7 +4,10 @@ import { isUint8Array } from "node:util/types";
 import { PermanentError, ResultTooLarge } from "./failures.js";
 import { ResultEncoding as Encoding } from "./gen/raftsched/v1/execution_pb.js";
 
-const MAX_RESULT_BYTES = 64 << 10;
+export const MAX_PAYLOAD_BYTES = 4 << 20;
+export const MAX_RESULT_BYTES = 4 << 20;
+/** The limit for steps and dedup keys, and for all results below cluster level 5. */
+export const MAX_SMALL_RESULT_BYTES = 64 << 10;
 const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
 const UTF8_WITHOUT_BOM = new TextDecoder();
 
@@ -60,16 +63,16 @@ function stringify(value: unknown): string {
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */
-export function encodeResult(value: unknown, reader?: Decoder<unknown>): Encoded {
+export function encodeResult(value: unknown, reader?: Decoder<unknown>, maxBytes = MAX_SMALL_RESULT_BYTES): Encoded {
   let result: Encoded;
   try {
     result = encode(value, reader);
   } catch (error) {
     throw new PermanentError(`the result is not JSON: ${error}`);
   }
-  if (result.data.length > MAX_RESULT_BYTES) {
+  if (result.data.length > maxBytes) {
     throw new ResultTooLarge(
-      `the result has ${result.data.length} bytes, and the limit is ${MAX_RESULT_BYTES}: store it elsewhere`,
+      `the result has ${result.data.length} bytes, and the limit is ${maxBytes}: store it elsewhere`,
     );
   }
   return result;

@@ -405,7 +405,7 @@ func (k kind[N, T]) call(client *raftsched.Client, line []byte) (any, error) {
 
 func calls(client *raftsched.Client) {
 	lines := bufio.NewScanner(os.Stdin)
-	lines.Buffer(nil, 4<<20)
+	lines.Buffer(nil, 8<<20)
 	for lines.Scan() {
 		var call struct{ Kind string }
 		check(json.Unmarshal(lines.Bytes(), &call))

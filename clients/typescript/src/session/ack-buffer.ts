@@ -2,6 +2,7 @@
 
 import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
+import { MAX_WHOLE_BYTES } from "./fragments.js";
 import type { Lease } from "./held.js";
 import { messageOf, type Report, sizeOf } from "./reports.js";
 import { type Stream, streamAfter } from "./stream.js";
@@ -11,6 +12,8 @@ const MESSAGE_BYTES = 32 << 10;
 export const MAX_PER_MESSAGE = 1_000;
 const MAX_UNCONFIRMED = 16;
 const MAX_UNCONFIRMED_BYTES = 8 * MESSAGE_BYTES;
+/** With this much waiting to be sent, the worker takes no further work. */
+const FULL_BYTES = 32 << 20;
 const CONFIRM_TIMEOUT_MS = 6_000;
 const RETRY_PAUSE_MS = 100;
 /** A paced stream waits at most this long for the Confirm of its previous exchange. After that, it counts as slow. */
@@ -27,7 +30,7 @@ interface Sent {
 
 class ReportQueue {
   readonly reports: Report[] = [];
-  /** The size of the reports since the queue was last empty, and the earliest end of a run timeout among them. */
+  /** The size of the reports, and the earliest end of a run timeout since the queue was last empty. */
   bytes = 0;
   deadlineMs = Infinity;
 
@@ -43,9 +46,10 @@ class ReportQueue {
   /** Removes the reports for one exchange: successes and progress for its Ack, and failures for its Fail. */
   take(): Report[][] {
     const most = Math.min(this.reports.length, MAX_PER_MESSAGE);
-    let count = 0;
-    for (let bytes = 0; count < most && bytes < MESSAGE_BYTES; count++) bytes += sizeOf(this.reports[count] as Report);
+    let [count, bytes] = [0, 0];
+    for (; count < most && bytes < MESSAGE_BYTES; count++) bytes += sizeOf(this.reports[count] as Report);
     const taken = this.reports.splice(0, count);
+    this.bytes -= bytes;
     if (!this.reports.length) [this.bytes, this.deadlineMs] = [0, Infinity];
     return [taken.filter(({ failure }) => !failure), taken.filter(({ failure }) => failure)];
   }
@@ -68,6 +72,15 @@ export class AckBuffer {
 
   get empty(): boolean {
     return !this.#unsent.reports.length && !this.#resends.reports.length && !this.#unconfirmed.size;
+  }
+
+  get isFull(): boolean {
+    return this.#unsent.bytes + this.#resends.bytes >= FULL_BYTES;
+  }
+
+  /** Call it when the node has sent a receipt for a fragment, and so is still working on a message. */
+  restartTimeouts(stream: Stream): void {
+    for (const sent of this.#sentOver(stream)) sent.sentMs = nowMs();
   }
 
   add(report: Report): void {
@@ -169,7 +182,9 @@ export class AckBuffer {
       for (const reports of queue.take().filter(({ length }) => length)) {
         const bytes = reports.reduce((sum, report) => sum + sizeOf(report), 0);
         this.#unconfirmed.set(++this.#sequence, { reports, bytes, stream, sentMs: nowMs() });
-        stream.add(messageOf(this.#sequence, reports));
+        const message = messageOf(this.#sequence, reports);
+        if (bytes > MAX_WHOLE_BYTES && stream.usesFragments && !reports[0]?.failure) stream.sendInFragments(message);
+        else stream.add(message);
       }
       hasAdded = true;
     }

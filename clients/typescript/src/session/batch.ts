@@ -26,7 +26,14 @@ export class Batch {
   /** The fields that are not columns. */
   readonly header: Pick<
     LeaseBatch,
-    "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress" | "hasJournals" | "journalEntries"
+    | "token"
+    | "knownKinds"
+    | "wantsReceipt"
+    | "upstreams"
+    | "progress"
+    | "hasJournals"
+    | "journalEntries"
+    | "allowsLargeResults"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   readonly #hasAnyEntries: boolean;

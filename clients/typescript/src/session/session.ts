@@ -56,7 +56,7 @@ export class Session {
   /** When the session expires unless it is renewed, by `nowMs`. Handlers must stop before then. */
   #validUntilMs = 0;
   readonly #heartbeats: Heartbeats = new Heartbeats(() => ({
-    heldTokens: this.#leases.heldTokens,
+    heldTokens: [...this.#leases.heldTokens, ...this.#streams.map(({ fragments }) => fragments.token).filter(Boolean)],
     draining: this.#drain.signal.aborted,
   }));
   /** Aborts when the worker begins to stop. */
@@ -201,7 +201,8 @@ export class Session {
     });
     if (!session) this.#opening = response;
     const { name: worker, queues, handlers } = this.#settings;
-    const hello = { worker, queues, session, clusterId, handlers, sendsReceipts: true, usesExchanges: true };
+    const abilities = { sendsReceipts: true, usesExchanges: true, acceptsLargePayloads: true, usesFragments: true };
+    const hello = { worker, queues, session, clusterId, handlers, ...abilities };
     stream.add({ case: "hello", value: hello });
     stream.sendParts();
     const error = await stream.ended;
@@ -223,6 +224,7 @@ export class Session {
     this.#welcome = response.value;
     stream.node = response.value.node;
     stream.usesExchanges = response.value.usesExchanges;
+    stream.usesFragments = response.value.usesFragments;
     this.#streams.push(stream);
     this.#streams.sort((one, other) => one.node - other.node);
     this.#heartbeats.add(stream);
@@ -243,6 +245,8 @@ export class Session {
     } else if (kind === "cancelExecution") {
       const begun = this.#leases.onCancel(value);
       if (value.question) stream.add({ case: "cancelAnswer", value: { question: value.question, begun } });
+    } else if (kind === "fragmentReceipt") {
+      this.#leases.ackBuffer.restartTimeouts(stream);
     } else if (kind === "confirm") {
       const rejected = this.#leases.ackBuffer.onConfirm(value);
       stream.isSuspect ||= value.retry;
@@ -291,7 +295,7 @@ export class Session {
     // This comes before `collect`, so that a result that it misses wakes this thread again, unless it has to wait.
     this.#liveness.swapAwake(waitMs > 0);
     this.#leases.collect();
-    const releases = draining || this.#leases.isStalled;
+    const releases = draining || this.#leases.isStalled || this.#leases.ackBuffer.isFull;
     if (releases) this.#leases.releaseWaiting();
     if (releases || this.#leases.hasTurnedSlow || this.#watchdog.loopIsBlocked) this.#prefetch.stop();
     if (home && this.#welcome) this.#fillExchanges(home, this.#welcome);
@@ -324,7 +328,7 @@ export class Session {
   }
 
   #demand(home: Stream): Demand {
-    if (!this.#valid || this.#drain.signal.aborted || this.#watchdog.loopIsBlocked)
+    if (!this.#valid || this.#drain.signal.aborted || this.#watchdog.loopIsBlocked || this.#leases.ackBuffer.isFull)
       return { freeSlots: 0, wanted: 0, tolerated: 0 };
     const { ackBuffer, freeSlots, longRunning } = this.#leases;
     const slots = Math.max(0, this.#settings.concurrency - longRunning);

@@ -17,6 +17,7 @@ import {
 } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "./batch.js";
 import { nowMs } from "./clock.js";
+import { Fragments } from "./fragments.js";
 import { Writer } from "./writer.js";
 
 const MAX_PARTS = 1_000;
@@ -48,9 +49,11 @@ export class Stream {
   renewed = false;
   /** Whether the node has asked for a retry since its last renewal, so that it may have lost its quorum. */
   isSuspect = false;
-  /** These two come from the Welcome. */
+  /** These three come from the Welcome. */
   node = 0;
   usesExchanges = false;
+  usesFragments = false;
+  readonly fragments = new Fragments();
   /** The node's latest exchange interval. It is multiplied by `#jitter`, and counts from `#lastExchangeMs`. */
   intervalMs = 0;
   #jitter = 1;
@@ -85,7 +88,11 @@ export class Stream {
     this.#call.on("error", () => {});
     this.#call.on("data", ({ parts, intervalMs }: Received) => {
       this.intervalMs = intervalMs ?? this.intervalMs;
-      for (const part of parts) receive(part);
+      for (const part of parts) {
+        const whole = this.#continueFragments(part);
+        if (whole) deserialize(whole, kinds).parts.forEach(receive);
+        else receive(part);
+      }
     });
     this.ended = new Promise((resolve) => {
       this.#call.on("status", (result: StatusObject) => {
@@ -114,6 +121,27 @@ export class Stream {
   /** Puts a message into the next exchange. */
   add(message: Outgoing): void {
     this.#parts.push(serialize(message));
+  }
+
+  sendInFragments(message: Outgoing): void {
+    this.fragments.unsent.push(serialize(message));
+    this.#sendFragment();
+  }
+
+  #sendFragment(): void {
+    const value = this.fragments.take();
+    if (value && !this.#closing) this.#call.write(serialize({ case: "fragment", value }));
+  }
+
+  /** Responds to a fragment or a fragment's receipt. Returns the encoded message that it completes. */
+  #continueFragments(part: Incoming): Buffer | undefined {
+    if (part.case === "fragmentReceipt") {
+      this.fragments.nextBytes = part.value.nextBytes;
+      this.#sendFragment();
+    }
+    if (part.case !== "fragment") return undefined;
+    if (!this.#closing) this.#call.write(serialize({ case: "fragmentReceipt", value: {} }));
+    return this.fragments.add(part.value);
   }
 
   /** Whether the node has to be notified of this credit. */

@@ -28,6 +28,7 @@ export class Attempt implements AttemptState {
   readonly execution: Execution;
   readonly serial: number;
   readonly states: LeaseStates;
+  readonly allowsLargeResult: boolean;
   readonly #hasJournal: boolean;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
@@ -46,6 +47,7 @@ export class Attempt implements AttemptState {
   ) {
     this.serial = firstSerial + index;
     this.states = states;
+    this.allowsLargeResult = batch.header.allowsLargeResults;
     this.#hasJournal = batch.header.hasJournals;
     this.hasEntries = batch.hasJournalEntries(index);
     this.execution = new Execution(batch, index, owner.backend, this);

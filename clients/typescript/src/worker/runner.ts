@@ -139,7 +139,7 @@ export class Runner {
   #onReturn(attempt: Attempt, value: unknown): void {
     let result: Encoded;
     try {
-      result = this.handlers.encodeResult(value, attempt.execution);
+      result = this.handlers.encodeResult(value, attempt.execution, attempt.allowsLargeResult);
     } catch (error) {
       this.#onThrow(attempt, error);
       return;
