@@ -307,7 +307,7 @@ async def test_a_draining_handler_may_snooze_after_a_final_failure(world: World,
         flow = await world.start("strict", PAY, ask("poll"), card=["declined"], poll=["drain snooze"])
         await eventually(lambda: "poll" in flow.asked, "the handler")
         await drain(worker)
-    execution = await world.client.get_execution((await flow.execution()).id, linearizable=True)
+    execution = await flow.execution()
     assert [attempt.outcome for attempt in execution.attempts] == ["SNOOZED"]
 
 

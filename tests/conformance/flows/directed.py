@@ -36,7 +36,7 @@ class Flow:
         return json.loads(await self.client.wait_result(self.job_id, DEADLINE_S))
 
     async def execution(self) -> Execution | None:
-        execution_id = (await self.client.get(self.job_id)).last_execution_id
+        execution_id = (await self.client.get(self.job_id, linearizable=True)).last_execution_id
         return await self.client.get_execution(execution_id) if execution_id else None
 
     async def dead_letter(self) -> Execution:
