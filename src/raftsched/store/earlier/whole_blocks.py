@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from itertools import pairwise, repeat
 
-from raftsched.store import arrays, keys
+from raftsched.store import arrays
 from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.executions import blocks
 from raftsched.store.executions.batch import ExecutionBatch
@@ -30,7 +30,7 @@ class _WholeBlockWriter(BlockWriter):
             yield part, blocks.pack_errors(part)
 
     def put(self, number: int, batch: ExecutionBatch, results: Sequence[bytes], errors: bytes) -> None:
-        self._writer.put(self._table, keys.pack_id(number), blocks.pack(batch, results, errors))
+        self._put_row(number, blocks.pack(batch, results, errors))
 
     def _results_to_keep(self, number: int, block: ExecutionBlock) -> list[bytes]:
         return self.results(number, block)

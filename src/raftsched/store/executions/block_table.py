@@ -99,9 +99,10 @@ class BlockWriter(BlockReader):
         self._writer = writer
         self._pointers = pointers
         self._table, self._references = writer.tables.execution_blocks, writer.tables.block_references
+        # The highest number in the table, or 0 if it is empty. `_put_row` and `delete` keep it current.
+        self.newest = self._find_newest()
 
-    @property
-    def newest(self) -> int:
+    def _find_newest(self) -> int:
         cursor = self._writer.cursor(self._table)
         return keys.unpack_id(cursor.key()) if cursor.last() else 0
 
@@ -124,13 +125,19 @@ class BlockWriter(BlockReader):
             results = values.store_large(self._writer, results, INLINE_RESULT_BYTES)
         if errors:
             (errors,) = values.store_large(self._writer, [errors], INLINE_ERRORS_BYTES)
-        self._writer.put(self._table, keys.pack_id(number), blocks.pack(batch, results, errors))
+        self._put_row(number, blocks.pack(batch, results, errors))
+
+    def _put_row(self, number: int, packed: bytes) -> None:
+        self._writer.put(self._table, keys.pack_id(number), packed)
+        self.newest = max(self.newest, number)
 
     def delete(self, number: int, block: ExecutionBlock) -> None:
         key = keys.pack_id(number)
         self._writer.delete(self._references, key)
         self._writer.delete(self._table, key)
         self._delete_errors(block)
+        if number == self.newest:
+            self.newest = self._find_newest()
 
     def _delete_errors(self, block: ExecutionBlock) -> None:
         if block.errors_reference:

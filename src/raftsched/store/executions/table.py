@@ -121,15 +121,15 @@ class ExecutionReader:
         """Returns the highest existing id that is at most `execution`, or 0 if there is none."""
         return max(self._pointers.newest_until(execution), self.earlier.newest_until(execution))
 
-    def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes = b"", *, needs_tails: bool = True) -> Iterator[tuple[bytes, bytes]]:
         """Yields (key, row) in order of id, from the key `start` on. Nothing may be written during the scan."""
-        return merge(self.earlier.scan(start), self._scan_blocks(int.from_bytes(start)))
+        return merge(self.earlier.scan(start), self._scan_blocks(int.from_bytes(start), needs_tails))
 
-    def _scan_blocks(self, first: int) -> Iterator[tuple[bytes, bytes]]:
+    def _scan_blocks(self, first: int, needs_tails: bool) -> Iterator[tuple[bytes, bytes]]:
         for ids in self._pointers.ids_from(first):
             # Many scans end at their first execution.
-            yield from self.get_many(arrays.as_keys(ids[:1]))
-            yield from self.get_many(arrays.as_keys(ids[1:]))
+            for part in (ids[:1], ids[1:]):
+                yield from self.get_many(arrays.as_keys(part)) if needs_tails else self.records(part).items()
 
 
 def in_order(parts: Sequence[ExecutionBatch], ids: Ints) -> tuple[ExecutionBatch, Mask]:

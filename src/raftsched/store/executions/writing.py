@@ -90,9 +90,9 @@ class Executions(ExecutionReader):
         self.flush()
         return super().newest_until(execution)
 
-    def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes = b"", *, needs_tails: bool = True) -> Iterator[tuple[bytes, bytes]]:
         self.flush()
-        return super().scan(start)
+        return super().scan(start, needs_tails=needs_tails)
 
     # --- writing ---
 

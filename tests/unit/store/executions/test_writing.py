@@ -138,6 +138,8 @@ class Kept:
             assert reader.newest_until(until) == max((one for one in self.rows if one <= until), default=0)
         later = [(keys.pack_id(one), row) for one, row in sorted(self.rows.items()) if one >= asked[0]]
         assert list(reader.scan(keys.pack_id(asked[0]))) == later
+        scanned = reader.scan(keys.pack_id(asked[0]), needs_tails=False)
+        assert [key for key, _ in scanned] == [key for key, _ in later]
 
     def stored(self, *names: str) -> bytes:
         self.store.commit()
@@ -251,7 +253,7 @@ def test_records_are_read_without_errors_and_an_error_with_few_others(kept: Kept
     failed = [rows.changed_execution(row, error=kept.rng.randbytes(2_000).hex()) for row in batch.rows()]
     kept.executions.append(ExecutionBatch.of_rows(batch.execution_keys(), failed))
     view = kept.writer.view()
-    assert len(ExecutionReader(view).records(batch.ids)) == 100
+    assert len([*ExecutionReader(view).scan(needs_tails=False)]) == 100
     assert view.read_bytes < 10_000
     assert ExecutionReader(view).get(keys.pack_id(50)) == failed[49]
     assert view.read_bytes < 15_000 + blocks.ENOUGH_ERRORS_BYTES
