@@ -21,8 +21,6 @@ RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_5
-# A node that can run this level accepts a snapshot whose size and hash come last, whatever the cluster's level.
-SINGLE_PASS_SNAPSHOTS = LEVEL_5
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 
@@ -137,6 +135,7 @@ START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own ti
 REPACKING = 5  # Large results and errors lie apart from their execution blocks, and small blocks are merged.
 TIMELY_COMPACTION = 5  # The records of deleted executions leave the store by a deadline, whatever the backlog.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.
+SINGLE_PASS_SNAPSHOTS = 5  # A node that can run this level accepts a snapshot whose size and hash come last.
 
 
 def require(needed: int, current: int, *, field: str) -> None:
