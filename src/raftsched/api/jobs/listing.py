@@ -13,6 +13,7 @@ from raftsched.state.queries.jobs import listed_record
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import jobs
 from raftsched.store.environment import Store, View
+from raftsched.store.files.prefetch import Prefetcher
 from raftsched.v1 import job_pb2
 
 MAX_RECENT_RUNS = 20
@@ -58,7 +59,9 @@ class JobListing:
             limit=self._paging.limit,
             match_cost=_RUN_COST * self._request.recent_runs,
         )
-        following = await page.fill(store, self._paging.position or start)
+        with Prefetcher(store.path / "data.mdb").list_page("payloads") as listed:
+            following = await page.fill(store, self._paging.position or start)
+            listed += (job.id for job in page.items if job.payload)
         return job_pb2.ListJobsResponse(
             jobs=page.items,
             next_page_token=self._paging.token(following),

@@ -38,7 +38,7 @@ _LEAF_ROW = np.dtype([("size", "=u4"), ("flags", "=u2"), ("key_bytes", "=u2"), (
 
 
 class Prefetcher:
-    """Prefetches from one LMDB file, on the thread that commits to it. It changes nothing but speed."""
+    """Prefetches from one LMDB file, for one thread. It changes nothing but speed, even if a commit misleads it."""
 
     def __init__(self, data: Path) -> None:
         self._data = data
@@ -90,6 +90,22 @@ class Prefetcher:
         yield next_keys
         if next_keys and _read_bytes() - before >= _NOTABLE_BYTES:
             self._prefetch(table, np.array(sorted(next_keys)), LEAVES_AHEAD)
+
+    @contextmanager
+    def list_page(self, table: str) -> Iterator[list[int]]:
+        """Wraps the lookups for one page of a list that is sorted by id. Add their ids to the yielded list.
+
+        If they were dense and have read much from the disk, the ids that the next page will need are prefetched.
+        """
+        ids: list[int] = []
+        before = _read_bytes()
+        yield ids
+        if len(ids) >= FEWEST_VALUES and _read_bytes() - before >= _NOTABLE_BYTES:
+            distance = ids[-1] - ids[0]
+            if abs(distance) < 2 * len(ids):
+                # Pages differ in length, so this covers two.
+                following = np.arange(ids[-1], ids[-1] + 2 * distance, np.sign(distance))
+                self._prefetch(table, _as_keys(following), large_values=True)
 
     def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0, *, large_values: bool = False) -> None:
         if not hasattr(os, "posix_fadvise"):

@@ -57,6 +57,13 @@ class Disk:
             self.read_bytes += 1 << 20
         return [page for page in self._pages if page[10] not in (1, 2)]
 
+    def leaves_after_list(self, jobs: range, *, reads_bytes: int = 1 << 20) -> bytes:
+        self._pages = []
+        with self._prefetcher.list_page("payloads") as listed:
+            self.read_bytes += reads_bytes
+            listed += jobs
+        return b"".join(self._leaves())
+
     def _leaves(self) -> list[bytes]:
         # The eleventh byte is the kind of page.
         return [page for page in self._pages if page[10] == 2]
@@ -92,6 +99,13 @@ def test_only_the_first_page_of_a_large_value_is_prefetched(disk: Disk) -> None:
     assert not disk.overflow_pages_for(jobs)
     found = [re.findall(rb"<(\d+)>", page) for page in disk.overflow_pages_for(jobs)]
     assert found == [[b"%d" % job] for job in large[::2]]
+
+
+def test_a_dense_and_cold_list_prefetches_its_next_page(disk: Disk) -> None:
+    assert value_of(1_190) in disk.leaves_after_list(range(1_000, 1_100))
+    assert value_of(10) in disk.leaves_after_list(range(200, 100, -1))
+    assert not disk.leaves_after_list(range(1_000, 2_000, 10))
+    assert not disk.leaves_after_list(range(1_000, 1_100), reads_bytes=0)
 
 
 def test_prefetching_lasts_while_batches_read_from_the_disk(disk: Disk) -> None:
