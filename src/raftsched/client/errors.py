@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 # The latest release that added API methods.
 _NEWEST_CALLS = "0.5.0"
 # How nodes before 0.5.0 refuse a large payload, and a request with one.
-_EARLIER_SIZE_LIMITS = ("at most 262,144 are allowed", "at most 1048576 are allowed")
+_EARLIER_SIZE_LIMITS = ("at most 262,144 are", "at most 1048576 are")
 _LARGE_PAYLOADS = " (a payload above 256 KiB needs raftsched 0.5.0 or later on the nodes)"
 # The key of the trailing metadata in which gRPC carries the google.rpc.Status of an error.
 _DETAILS_KEY = "grpc-status-details-bin"
@@ -536,7 +536,7 @@ def _typed(code: int, message: str, details: Iterable[Any]) -> RaftschedError:
     field = violations[0].field if violations else ""
     if field.partition("cron.")[2].startswith(_EXPRESSIONS) and "node_release" not in info.metadata:
         message += _NEW_CRON_FORMS
-    elif message.endswith(_EARLIER_SIZE_LIMITS):
+    elif any(words in message for words in _EARLIER_SIZE_LIMITS):
         message += _LARGE_PAYLOADS
     return cls(
         message,

@@ -85,7 +85,7 @@ class AtTheCommit(TransactionTestCase):
         assert self.shipped() == [2]
 
     def test_a_payload_that_is_too_large_fails_before_the_commit(self):
-        with transaction.atomic(), pytest.raises(InvalidField, match="payload: has 300,"):
+        with transaction.atomic(), pytest.raises(InvalidField, match="payload: 4,200,"):
             add.enqueue("x" * 4_200_000)
         assert self.shipped() == []
 
