@@ -66,7 +66,7 @@ async def test_other_payloads_take_other_keys(http: Http, given: dict[str, str],
         ({"name": "\ud83d"}, "/name", "Unicode"),
         ({"payload": "x", "content_type": "text/plain"}, "/payload", "payload_text"),
         ({"payload_base64": "*"}, "/payload_base64", "base64"),
-        ({"payload_text": "x" * 300_000}, "/payload_text", "300"),
+        ({"payload_text": "x" * 4_200_000}, "/payload_text", "4,200,000"),
     ],
 )
 async def test_an_error_points_at_the_value_as_it_was_sent(http: Http, wrong: Any, pointer: str, advice: str) -> None:
