@@ -25,8 +25,8 @@ _CONTENT_TYPE = re.compile(r"[A-Za-z0-9!#$&^_.+-]+/[A-Za-z0-9!#$&^_.+-]+(?: *;[ 
 _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]")
 _WILDCARDS = frozenset({"0.0.0.0", "[::]"})
 _PORT_MAX = 65_535
-# The control characters (C0, DEL and C1) and the Unicode line separators. They would break logs, terminals and tables.
 STORE_ELSEWHERE = "store the data elsewhere, and send its location"
+# The control characters (C0, DEL and C1) and the Unicode line separators. They would break logs, terminals and tables.
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 # protobuf's own bounds: years 1–9999, and ±10,000 years.

@@ -92,7 +92,7 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
     log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
     if end.status != 0:
         raise PlainFailure(end.describe())
-    return end.result(context.max_result_bytes)
+    return end.result()
 
 
 def _is_environment(value: Any) -> bool:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import IO, Self
 
 from raftsched import masking
-from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES
+from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 
 log = logging.getLogger("raftsched.cli.shell_command")
 
@@ -55,7 +55,7 @@ class CommandResult:
     """The result of a command.
 
     `status` is the exit status, or the negated number of the signal that killed it. `kept_output` is the last
-    MAX_RESULT_BYTES of the output, and `output_bytes` is its full length.
+    MAX_SMALL_RESULT_BYTES of the output, and `output_bytes` is its full length.
     """
 
     status: int
@@ -65,20 +65,20 @@ class CommandResult:
     @property
     def output_tail(self) -> bytes:
         """The end of the masked output, short enough for an error or a log line."""
-        masked = masking.mask(self.kept_output[-MAX_SMALL_RESULT_BYTES:].decode(errors="surrogateescape"))
+        masked = masking.mask(self.kept_output.decode(errors="surrogateescape"))
         return masked.encode(errors="surrogateescape")[-OUTPUT_TAIL_BYTES:]
 
-    def result(self, max_bytes: int = MAX_RESULT_BYTES) -> bytes:
+    def result(self) -> bytes:
         """Returns the output as an execution's result.
 
         If it is too long, returns its tail below a line that says so.
         """
-        if self.output_bytes <= max_bytes:
+        if self.output_bytes == len(self.kept_output):
             return self.kept_output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
         # The start of the kept output is cut off to make space for the heading. That cut may fall inside a character,
         # so leading UTF-8 continuation bytes are dropped too.
-        return heading + self.kept_output[len(heading) - max_bytes :].lstrip(bytes(range(0x80, 0xC0)))
+        return heading + self.kept_output[len(heading) :].lstrip(bytes(range(0x80, 0xC0)))
 
     def describe(self) -> str:
         """Returns an error message with the exit status and up to OUTPUT_TAIL_BYTES of output."""
@@ -179,7 +179,7 @@ async def run_command(
 
 
 class _Output:
-    """A pipe that collects a command's output. `tail` keeps the last MAX_RESULT_BYTES, and `seen` counts all bytes.
+    """A pipe that collects a command's output. `tail` keeps the last MAX_SMALL_RESULT_BYTES, and `seen` counts all bytes.
 
     asyncio's own pipes are not used: with them, Process.wait returns only once every writer has closed the pipe, which
     a daemon may never do.
@@ -222,7 +222,7 @@ class _Output:
         self._on_output(chunk)
         self.seen += len(chunk)
         self.tail += chunk
-        del self.tail[:-MAX_RESULT_BYTES]
+        del self.tail[:-MAX_SMALL_RESULT_BYTES]
 
 
 @contextlib.contextmanager

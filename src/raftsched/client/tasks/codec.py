@@ -40,7 +40,6 @@ from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType, ValueChanged
 from raftsched.client.tasks.layout import Layout
 
-# The cluster's limit; see job.proto.
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
 _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}

@@ -19,7 +19,7 @@ from raftsched.cli.worker.shell_process import (
     own_account,
     run_command,
 )
-from raftsched.client.messages.results import MAX_RESULT_BYTES
+from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
 from tests.waiting import DEADLINE_S, eventually, until
 
 
@@ -199,9 +199,9 @@ async def test_the_path_has_the_sbin_directories(account: Account) -> None:
 
 
 async def test_long_output_is_cut_to_fit_a_result_and_stays_text(account: Account) -> None:
-    result = (await run_command("yes €€€ | head -n 420000; echo end", account=account)).result()
-    assert MAX_RESULT_BYTES - 3 <= len(result) <= MAX_RESULT_BYTES
-    assert result.decode().startswith("[the end of 4,200,004 bytes of output]\n")
+    result = (await run_command("yes €€€ | head -n 10000; echo end", account=account)).result()
+    assert MAX_SMALL_RESULT_BYTES - 3 <= len(result) <= MAX_SMALL_RESULT_BYTES
+    assert result.decode().startswith("[the end of 100,004 bytes of output]\n")
     assert result.endswith(b"end\n")
 
 
