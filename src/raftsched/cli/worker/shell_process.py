@@ -179,7 +179,7 @@ async def run_command(
 
 
 class _Output:
-    """A pipe that collects a command's output. `tail` keeps the last MAX_SMALL_RESULT_BYTES, and `seen` counts all bytes.
+    """A pipe that collects a command's output. `tail` keeps the last MAX_SMALL_RESULT_BYTES, and `seen` counts all.
 
     asyncio's own pipes are not used: with them, Process.wait returns only once every writer has closed the pipe, which
     a daemon may never do.
