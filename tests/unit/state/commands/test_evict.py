@@ -84,6 +84,19 @@ def test_a_result_stays_for_its_downstreams(node: Node) -> None:
     assert survivors(node) == []
 
 
+def test_the_steps_of_a_workflow_stay_until_the_last_has_the_minimum_age(node: Node) -> None:
+    world = Graph(node)
+    *early, last = world.create([[], [0], [0], [2]], names=["root", "side", "middle", "last"])
+    finished = set()
+    for step in early:
+        finished.add(world.finish(step))
+        assert finished <= set(survivors(node))
+    world.finish(last)
+    assert len(survivors(node, after_ms=0)) == 4
+    survivors(node)
+    assert survivors(node) == []
+
+
 def test_children_stay_for_their_parent(node: Node) -> None:
     parent = Parent(node)
     parent.spawn(3)

@@ -2,6 +2,7 @@
 
 Whatever keeps an expired execution also keeps it here (expired_executions.py). In addition, a success stays for a
 minimum age, so that its caller can fetch the result, and while it is the latest run of a job that may run again.
+The steps of a one-off workflow count that age from the end of the last one (open_workflows.py).
 """
 
 import numpy as np
@@ -13,6 +14,7 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies.result_readers import ResultReaders
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import corrected_ms, end_ms, is_closed
+from raftsched.state.rules.retention.open_workflows import OpenWorkflows
 from raftsched.state.rules.retention.ordered_removal import OrderedRemoval
 from raftsched.store import arrays, keys, rows
 from raftsched.store.records.expiry_rows import Awaited
@@ -28,6 +30,7 @@ class Eviction:
     def __init__(self, context: ApplyContext, command: command_pb2.Evict, limit: int) -> None:
         self._context, self._command, self._limit = context, command, limit
         self._old_until_ms = context.now_ms - command.min_age_ms
+        self._workflows = OpenWorkflows(context, self._old_until_ms)
         self.removed = self._removed_bytes = self.latest_fired_ms = 0
 
     @property
@@ -82,6 +85,8 @@ class Eviction:
             return
         is_newest = job_row[rows.JOB_LAST_EXECUTION] == execution_key
         if is_newest and not (is_closed(job_row) and removal.survivor_before(execution_row) == keys.NO_EXECUTION):
+            return
+        if job_row[rows.JOB_STATE] == rows.JOB_FIRED and self._workflows.need(execution_row[rows.EXECUTION_JOB]):
             return
         if (
             execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED
