@@ -65,6 +65,10 @@ const (
 	// A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files that do not work.
 	// Since 0.4.0.
 	AlertKind_ALERT_KIND_CREDENTIAL_UNUSABLE AlertKind = 41
+	// A member's disk is forecast to be full soon. From cluster level 5 on.
+	AlertKind_ALERT_KIND_DISK_FILLING AlertKind = 42
+	// The state stays larger than its size budget. From cluster level 5 on.
+	AlertKind_ALERT_KIND_SIZE_BUDGET AlertKind = 43
 )
 
 // Enum value maps for AlertKind.
@@ -89,6 +93,8 @@ var (
 		27: "ALERT_KIND_CLOCK",
 		28: "ALERT_KIND_NO_QUORUM",
 		41: "ALERT_KIND_CREDENTIAL_UNUSABLE",
+		42: "ALERT_KIND_DISK_FILLING",
+		43: "ALERT_KIND_SIZE_BUDGET",
 	}
 	AlertKind_value = map[string]int32{
 		"ALERT_KIND_UNSPECIFIED":           0,
@@ -110,6 +116,8 @@ var (
 		"ALERT_KIND_CLOCK":                 27,
 		"ALERT_KIND_NO_QUORUM":             28,
 		"ALERT_KIND_CREDENTIAL_UNUSABLE":   41,
+		"ALERT_KIND_DISK_FILLING":          42,
+		"ALERT_KIND_SIZE_BUDGET":           43,
 	}
 )
 
@@ -2303,7 +2311,7 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"deliveries\x18\x01 \x03(\v2\x1b.raftsched.v1.AlertDeliveryR\n" +
 	"deliveries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\xb4\x04\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\xed\x04\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ALERT_KIND_STARTS_LATE\x10\x01\x12\x1c\n" +
@@ -2323,7 +2331,9 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x19ALERT_KIND_GRANT_EXPIRING\x10(\x12\x14\n" +
 	"\x10ALERT_KIND_CLOCK\x10\x1b\x12\x18\n" +
 	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\"\n" +
-	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)*t\n" +
+	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)\x12\x1b\n" +
+	"\x17ALERT_KIND_DISK_FILLING\x10*\x12\x1a\n" +
+	"\x16ALERT_KIND_SIZE_BUDGET\x10+*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALERT_END_JOB_SUCCEEDED\x10\x01\x12\x17\n" +

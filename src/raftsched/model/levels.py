@@ -132,6 +132,7 @@ READ_BUDGETS = 5  # A command's budget counts the bytes of the large values that
 REUSED_IDS = 5  # The ids of profiles, names and schedules wrap around, instead of running out.
 SIZE_BUDGET = 5  # The oldest successes are evicted while the state exceeds its size budget.
 START_TIME_PER_LEASE = 5  # Each lease block in a Started command has its own time.
+STORAGE_ALARMS = 5  # The disk forecast and an unmet size budget raise alarms.
 REPACKING = 5  # Large results and errors lie apart from their execution blocks, and small blocks are merged.
 TIMELY_COMPACTION = 5  # The records of deleted executions leave the store by a deadline, whatever the backlog.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.

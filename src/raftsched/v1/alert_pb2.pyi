@@ -31,6 +31,8 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_CLOCK: _ClassVar[AlertKind]
     ALERT_KIND_NO_QUORUM: _ClassVar[AlertKind]
     ALERT_KIND_CREDENTIAL_UNUSABLE: _ClassVar[AlertKind]
+    ALERT_KIND_DISK_FILLING: _ClassVar[AlertKind]
+    ALERT_KIND_SIZE_BUDGET: _ClassVar[AlertKind]
 
 class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -73,6 +75,8 @@ ALERT_KIND_GRANT_EXPIRING: AlertKind
 ALERT_KIND_CLOCK: AlertKind
 ALERT_KIND_NO_QUORUM: AlertKind
 ALERT_KIND_CREDENTIAL_UNUSABLE: AlertKind
+ALERT_KIND_DISK_FILLING: AlertKind
+ALERT_KIND_SIZE_BUDGET: AlertKind
 ALERT_END_UNSPECIFIED: AlertEnd
 ALERT_END_JOB_SUCCEEDED: AlertEnd
 ALERT_END_JOB_ENDED: AlertEnd

@@ -11,6 +11,7 @@ import pytest
 from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
+from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook
 from raftsched.model.alerts import kind_name
 from raftsched.node.alerts.alarm_watch import MAX_EXPIRING_GRANTS, MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
@@ -53,6 +54,15 @@ def test_a_follower_is_responsible_for_its_disk_alarm_until_it_is_removed(node: 
     assert watch_for(node, replace(LEADER, node_id=3, full_disk=DiskView(1, 2)), 1) == ["1 DISK_FULL 3"]
     assert watch_for(node, LEADER, 10) == ["1 DISK_FULL 3"]
     assert watch_for(node, replace(LEADER, peers=PEERS[:2]), 10) == []
+
+
+def test_lasting_storage_problems_raise_alarms_that_outlive_a_change_of_leader(node: Node) -> None:
+    peers = tuple(replace(peer, disk=DiskOutlook(is_urgent=True)) for peer in PEERS)
+    filling = replace(LEADER, peers=peers, budget=BudgetStatus(is_unmet=True))
+    assert watch_for(node, filling, 299) == []
+    assert watch_for(node, filling, 300) == ["1 DISK_FILLING ", "2 SIZE_BUDGET "]
+    assert len(watch_for(node, replace(LEADER, node_id=2, leader_id=2), 59)) == 2
+    assert watch_for(node, LEADER, 60) == []
 
 
 def test_a_file_that_stays_unusable_raises_an_alarm_that_names_it(node: Node) -> None:

@@ -38,6 +38,10 @@ _ALERT_OF_ALARM: dict[int, int] = {
     cluster_pb2.ALARM_KIND_NODE_BEHIND: alert_pb2.ALERT_KIND_NODE_BEHIND,
     cluster_pb2.ALARM_KIND_CLOCK: alert_pb2.ALERT_KIND_CLOCK,
 }
+_ALERT_OF_PROBLEM: dict[int, int] = {
+    cluster_pb2.HEALTH_PROBLEM_KIND_DISK_FILLING: alert_pb2.ALERT_KIND_DISK_FILLING,
+    cluster_pb2.HEALTH_PROBLEM_KIND_SIZE_BUDGET: alert_pb2.ALERT_KIND_SIZE_BUDGET,
+}
 
 
 def open_alarms(view: View) -> list[Alert]:
@@ -55,12 +59,13 @@ def alarm_problems(
     """Returns a problem for each alarm, without duplicates.
 
     `status_alarms` are the alarms that this node detects now, and `recorded` is the result of `open_alarms`. An alarm
-    about a node or queue is omitted if `reported`, the problems found so far, has a more detailed problem about it.
+    is omitted if `reported`, the problems found so far, has a more detailed problem about its subject.
     """
     subjects = {(alert.kind, alert.node) for alert in recorded}
     nodes = {one.node for one in reported if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
     unserved = (cluster_pb2.HEALTH_PROBLEM_KIND_NO_WORKER, cluster_pb2.HEALTH_PROBLEM_KIND_NO_HANDLER)
     queues = {one.queue for one in reported if one.kind in unserved and one.queue}
+    kinds = {_ALERT_OF_PROBLEM.get(one.kind) for one in reported}
     alerts = []
     for alarm in status_alarms:
         kind, about = _ALERT_OF_ALARM[alarm.kind], node if alarm.kind == cluster_pb2.ALARM_KIND_DISK else 0
@@ -69,7 +74,8 @@ def alarm_problems(
                 add_text(Alert(kind=alert_pb2.AlertKind.Name(kind), node=about, message=sentence(alarm.message)))
             )
     for alert in recorded:
-        if alert.queue not in queues and not (alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes):
+        is_node_reported = alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes
+        if not (is_node_reported or alert.queue in queues or alert.kind in kinds):
             alerts.append(alert)
     return first_few(alerts, lambda alert: _alert_problem("ALARM", alert), "alarms", "alert list")
 

@@ -73,10 +73,10 @@ class HealthChecker:
         # A grant that expires is announced, but is no problem: short-lived tokens are meant to expire.
         recorded = [one for one in scan.alarms if one.kind != ALERT_KIND_GRANT_EXPIRING]
         expiring = len(scan.alarms) - len(recorded)
-        problems += alerting.alarm_problems(known.node_id, alarms, recorded, reported=problems + scan.problems)
         with self._core.store.read() as view:
             storage, storage_problems = assess_storage(known, view, now_ms)
-        problems += storage_problems + scan.problems
+        detailed = storage_problems + scan.problems
+        problems += alerting.alarm_problems(known.node_id, alarms, recorded, reported=problems + detailed) + detailed
         if problems:
             verdict, summary = "UNHEALTHY", "The cluster needs attention."
         elif scan.is_partial:

@@ -25,6 +25,8 @@ class AlertKind(StrEnum):
       recording and delivering it would need a quorum.
     * CREDENTIAL_UNUSABLE: A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files
       that do not work. Since 0.4.0.
+    * DISK_FILLING: A member's disk is forecast to be full soon. From cluster level 5 on.
+    * SIZE_BUDGET: The state stays larger than its size budget. From cluster level 5 on.
     """
 
     __module__ = "raftsched.client.alerts"
@@ -48,6 +50,8 @@ class AlertKind(StrEnum):
     CLOCK = "CLOCK"
     NO_QUORUM = "NO_QUORUM"
     CREDENTIAL_UNUSABLE = "CREDENTIAL_UNUSABLE"
+    DISK_FILLING = "DISK_FILLING"
+    SIZE_BUDGET = "SIZE_BUDGET"
 
 
 class AlertEnd(StrEnum):

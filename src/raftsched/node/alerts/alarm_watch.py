@@ -24,16 +24,20 @@ from raftsched.v1.alert_pb2 import Alert
 MAX_STALLED_QUEUES = 100
 MAX_EXPIRING_GRANTS = 100
 _QUEUES_PER_CHECK = 1_000
-# These conditions must last this long to raise an alarm, so that a node's restart, a delayed report of its clock, or a
-# certificate that is copied before its key raises none. Other conditions raise theirs at once.
+# These conditions must last this long to raise an alarm, so that a node's restart, a delayed report of its clock, a
+# certificate that is copied before its key, or a short import raises none. Other conditions raise theirs at once.
 RAISE_AFTER_S: dict[int, float] = {
     alert_pb2.ALERT_KIND_NODE_DOWN: 60.0,
     alert_pb2.ALERT_KIND_CLOCK: 15.0,
     alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE: 5.0,
+    alert_pb2.ALERT_KIND_DISK_FILLING: 300.0,
+    alert_pb2.ALERT_KIND_SIZE_BUDGET: 300.0,
 }
 # A condition must be gone for this long before its alarm is resolved. A new leader sees some conditions only once the
 # other nodes have reported to it, and must not resolve their alarms before that.
 RESOLVE_AFTER_S = 3.0
+# A new leader needs longer to find these conditions again, since it must first watch the size budget for a while.
+_RESOLVE_LATER_S: dict[int, float] = {alert_pb2.ALERT_KIND_DISK_FILLING: 60.0, alert_pb2.ALERT_KIND_SIZE_BUDGET: 60.0}
 _OWN_KINDS = (
     alert_pb2.ALERT_KIND_DISK_FULL,
     alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING,
@@ -72,6 +76,7 @@ class AlarmWatch:
         found = list(self._node_alarms(view, now_ms))
         if view.leader_id == view.node_id:
             found += [*self._cluster_alarms(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
+            found += self._storage_alarms(view)
             found += islice(self._expiring_grants(now_ms), MAX_EXPIRING_GRANTS)
         present, alarms = {subject_of(alarm): alarm for alarm in found}, self._machine.alerts.alarms
         differences = [(subject, True) for subject in present if subject not in alarms]
@@ -82,7 +87,7 @@ class AlarmWatch:
         for (subject, is_present), since_s in self._differs_since_s.items():
             if is_present and now_s - since_s >= RAISE_AFTER_S.get(subject.kind, 0.0):
                 report.raised.append(present[subject])
-            elif not is_present and now_s - since_s >= RESOLVE_AFTER_S:
+            elif not is_present and now_s - since_s >= _RESOLVE_LATER_S.get(subject.kind, RESOLVE_AFTER_S):
                 report.resolved.append(alarms[subject].id)
 
     def _node_alarms(self, view: ClusterView, now_ms: int) -> Iterator[Alert]:
@@ -119,6 +124,14 @@ class AlarmWatch:
         ):
             if texts:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
+
+    def _storage_alarms(self, view: ClusterView) -> Iterator[Alert]:
+        if self._machine.level < levels.STORAGE_ALARMS:
+            return
+        if any(peer.disk and peer.disk.is_urgent and not peer.is_silent for peer in view.peers):
+            yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FILLING, message="The state's growth will soon fill a disk.")
+        if view.budget.is_unmet:
+            yield Alert(kind=alert_pb2.ALERT_KIND_SIZE_BUDGET, message="The state stays larger than its size budget.")
 
     def _expiring_grants(self, now_ms: int) -> Iterator[Alert]:
         """Yields an alarm for each grant that expires within its notice period, or expired less than a day ago.
