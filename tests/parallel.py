@@ -180,7 +180,8 @@ class _Parent:
         for fork in self._forks.values():
             if time.monotonic() > fork.seen_s + fork.limit_s + KILL_GRACE_S:
                 fork.has_hung = True
-                os.kill(fork.pid, signal.SIGKILL)
+                # pytest's fault handler prints the stacks of all threads before the fork ends.
+                os.kill(fork.pid, signal.SIGABRT)
 
     def _report(self, fork: _Fork, report: pytest.TestReport) -> None:
         self._config.hook.pytest_runtest_logreport(report=report)

@@ -7,17 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
 from itertools import chain, islice, repeat
-from typing import Protocol, Self, cast
+from typing import TYPE_CHECKING, Protocol, Self, cast
 
 import lmdb
 import xxhash
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.arrays import Ints
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 from raftsched.store.files.large_values import LargeValueCursor, wrapped
-from raftsched.store.files.prefetch import FEWEST_VALUES, Prefetcher
+
+if TYPE_CHECKING:
+    from raftsched.store.arrays import Ints
+    from raftsched.store.files.prefetch import Prefetcher
 
 DIGEST_BYTES = 16
 # `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
@@ -46,7 +49,6 @@ class Writer:
         self.tables: Tables = store.tables
         self.shared = store.shared
         self._tags = store.tags
-        self.prefetcher = Prefetcher(store.path / "data.mdb")
         self._written = store.written
         self._with_large_values = store.tables.with_large_values
         # The hash function. A change takes effect at the next `take_digest`.
@@ -117,10 +119,16 @@ class Writer:
                 raise ImpossibleState("rows are missing that others refer to")
         return found
 
+    @cached_property
+    def prefetcher(self) -> Prefetcher:
+        # Imported here, because commands that read only the layouts of rows must load without NumPy.
+        from raftsched.store.files.prefetch import Prefetcher
+
+        return Prefetcher(self._store.path / "data.mdb")
+
     def prefetching(self, name: str, ids: Ints) -> AbstractContextManager[None]:
         """Wraps the reads or deletes of these ids in the named table, which may have large values; see prefetch.py."""
-        has_large_values = len(ids) >= FEWEST_VALUES and self._has_large_values(getattr(self.tables, name))
-        return self.prefetcher.batch(name, ids, large_values=has_large_values)
+        return self.prefetcher.batch(name, ids, large_values=self._has_large_values(getattr(self.tables, name)))
 
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table, in constant time."""

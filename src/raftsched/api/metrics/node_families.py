@@ -73,7 +73,6 @@ def storage(vitals: Vitals) -> Iterator[Metric]:
     """Yields the size budget and this node's disk forecast."""
     view = vitals.view
     own = next((peer.disk for peer in view.peers if peer.node_id == view.node_id), None)
-    yield gauge("state_bytes", "The size of the state, without its free pages.", own.state_bytes if own else None)
     yield gauge("size_budget_bytes", "The size budget of the state; 0 if it has none.", view.budget.budget_bytes)
     yield gauge("size_budget_unmet", "1 if the state stays larger than its size budget.", view.budget.is_unmet)
     yield gauge("disk_filling", "1 if the forecast for the disk is a health problem.", own.is_urgent if own else None)

@@ -15,7 +15,7 @@ from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import DAY_MS, HOUR_MS, YEAR_MS
 from raftsched.state.commands.rewind import history
 from raftsched.state.commands.run_timeouts import REPORT_GRACE_MS
-from raftsched.state.queries.jobs import get_job
+from raftsched.state.queries.jobs import get_whole_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.results import JobsCreated, KeyClaimed, Rejected
 from raftsched.state.rules.occurrences import ran_ahead
@@ -43,7 +43,7 @@ def create(node: Node, **fields: Any) -> int:
 
 
 def run_every(node: Node, job: int, minutes: int) -> None:
-    record = get_job(node.machine.view(), job)
+    record = get_whole_job(node.machine.view(), job)
     assert record is not None
     request = job_pb2.UpdateJobRequest(
         job={"cron": {"expression": f"*/{minutes} * * * *"}}, update_mask={"paths": ["cron"]}

@@ -220,6 +220,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "replay_dead_letters": dead_letters,
         "discard_dead_letters": dead_letters,
         "reclaim": {"executions": 2},
+        "evict": {"executions": 2, "value_bytes": 1_000},
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},

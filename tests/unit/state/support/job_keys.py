@@ -5,7 +5,7 @@ from typing import Any
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import WholeJob, get_whole_job
 from raftsched.state.results import JobsCreated, Leased
 from raftsched.store import keys
 from tests.unit.state.support.machines import QUEUE, Node, create_command
@@ -61,8 +61,8 @@ def drain(node: Node) -> list[bytes]:
     return payloads
 
 
-def record(node: Node, job: int) -> JobRecord:
-    found = get_job(node.machine.view(), job)
+def record(node: Node, job: int) -> WholeJob:
+    found = get_whole_job(node.machine.view(), job)
     assert found is not None
     return found
 
