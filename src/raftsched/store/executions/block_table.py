@@ -31,6 +31,8 @@ BLOCK_COST, BYTES_PER_RECORD = 64, 512
 # So much of a large row is on its first page.
 _FIRST_PAGE_BYTES = 4_080
 _CACHED_BLOCKS = 24
+# The size of the writer's cache for single rows, and what a block takes in it beyond its bytes.
+_ROW_CACHE_BYTES, _OBJECT_BYTES = 16 << 20, 1_024
 
 
 class BlockReader:
@@ -41,9 +43,7 @@ class BlockReader:
 
     def get(self, number: int) -> ExecutionBlock:
         """Returns a block without reading its results, or errors that lie apart."""
-        value = self._part(number, 0, _FIRST_PAGE_BYTES)
-        if len(value) == _FIRST_PAGE_BYTES and (needed := blocks.bytes_before_results(value)) > len(value):
-            value += self._part(number, len(value), needed)
+        value = self._records_part(number)
         # Consecutive reads often need the same few blocks. A cached block may be outdated by a write, so its bytes are
         # compared.
         cached: dict[int, ExecutionBlock] = self._reads.shared.setdefault(ExecutionBlock, {})
@@ -52,6 +52,12 @@ class BlockReader:
                 cached.clear()
             block = cached[number] = ExecutionBlock(value)
         return block
+
+    def _records_part(self, number: int) -> bytes:
+        value = self._part(number, 0, _FIRST_PAGE_BYTES)
+        if len(value) == _FIRST_PAGE_BYTES and (needed := blocks.bytes_before_results(value)) > len(value):
+            value += self._part(number, len(value), needed)
+        return value
 
     def with_errors(self, block: ExecutionBlock) -> ExecutionBlock:
         """Reads the block's errors if they lie apart, so that it can return tails."""
@@ -101,6 +107,23 @@ class BlockWriter(BlockReader):
         self._table, self._references = writer.tables.execution_blocks, writer.tables.block_references
         # The highest number in the table, or 0 if it is empty. `_put_row` and `delete` keep it current.
         self.newest = self._find_newest()
+        # A fair lease reads one row each from about as many blocks as there are tenants, and the next lease reads the
+        # same blocks. This caches those without errors. Invariant: `_put_row` and `delete` drop the block they change.
+        self._row_cache: dict[int, ExecutionBlock] = {}
+        # The bytes that have entered that cache since it was last emptied.
+        self._row_cache_bytes = 0
+
+    def rows(self, number: int, execution_keys: Sequence[bytes]) -> list[bytes]:
+        if (block := self._row_cache.get(number)) is None:
+            # The object is not that of `get`, whose users decode all its records into memory.
+            block = ExecutionBlock(self._records_part(number))
+            if block.errors_bytes:
+                return super().rows(number, execution_keys)
+            if self._row_cache_bytes > _ROW_CACHE_BYTES:
+                self._row_cache, self._row_cache_bytes = {}, 0
+            self._row_cache[number] = block
+            self._row_cache_bytes += len(block.value) + _OBJECT_BYTES
+        return list(map(block.row, execution_keys))
 
     def _find_newest(self) -> int:
         cursor = self._writer.cursor(self._table)
@@ -129,12 +152,14 @@ class BlockWriter(BlockReader):
 
     def _put_row(self, number: int, packed: bytes) -> None:
         self._writer.put(self._table, keys.pack_id(number), packed)
+        self._row_cache.pop(number, None)
         self.newest = max(self.newest, number)
 
     def delete(self, number: int, block: ExecutionBlock) -> None:
         key = keys.pack_id(number)
         self._writer.delete(self._references, key)
         self._writer.delete(self._table, key)
+        self._row_cache.pop(number, None)
         self._delete_errors(block)
         if number == self.newest:
             self.newest = self._find_newest()
