@@ -19,7 +19,7 @@ from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.commands.lease import MAX_EXECUTIONS
-from raftsched.state.results import Leased, LeasedMany, Result
+from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
@@ -61,7 +61,7 @@ class Stream:
     # NameHandlers command that registers them is in flight.
     unnamed: frozenset[str]
     is_naming: bool = False
-    # Whether the Hello accepts large payloads. NameHandlers registers that too.
+    # Whether the Hello accepts large payloads, until NameHandlers has registered that.
     takes_large: bool = False
     # Whether its latest lease had a large payload. It then gets no prefetch, so its slots bound the worker's memory.
     had_large: bool = False
@@ -504,7 +504,12 @@ class LeasePlanner:
                 del self._groups[queue]
 
     def _name_handlers(self, stream: Stream) -> None:
-        def on_result(_result: Result) -> None:
+        registers_large = self._registers_large
+
+        def on_result(result: Result) -> None:
+            if isinstance(result, Done):
+                # If the state still lacks them, the session has ended, and no repeat would change that.
+                stream.unnamed, stream.takes_large = frozenset(), stream.takes_large and not registers_large
             if stream.on_leased is not None:
                 self._place(stream)
             # Clearing the flag only now leaves a failed command to the next review, instead of a tight loop.

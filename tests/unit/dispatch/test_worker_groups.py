@@ -138,3 +138,12 @@ def test_rate_limited_suspects_are_asked_for_at_the_refill_time(loops: Loops) ->
     loops.connect("h")
     loops.run()
     assert ([len(leased.executions) for leased in loops.granted], loops.leases()) == ([1, 1], 3)
+
+
+def test_a_stream_whose_session_has_ended_names_its_handlers_only_once(loops: Loops) -> None:
+    loops.node.do(command_pb2.CloseSession(session=(session := loops.node.open_session())))
+    loops.lease.open(1, session, ["default"], pytest.fail, frozenset({"mine"}), takes_large=True)
+    for _ in range(3):
+        loops.lease.review_now()
+        loops.run()
+    assert loops.submitted.kinds().count("name_handlers") == 1
