@@ -23,6 +23,8 @@ from raftsched.api.access.guard import Behaviour, Guard
 from raftsched.api.access.required_roles import SEND_JOBS, UNCHECKED_PREFIX, WAIT_FOR_RESULTS
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
+from raftsched.api.calls.large_requests import LargeRequests
+from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.calls.validate import STORE_ELSEWHERE
@@ -79,6 +81,8 @@ class CallInterceptor(Interceptor):
         self._access = guard
         self._max_calls = max_calls
         self._calls = 0
+        self._large_requests = LargeRequests()
+        self._large_responses = LargeResponses()
         self.meters = CallMeters()
         self.send_streams = SendStreams(self.meters)
         # Maps each method to its original handler and the wrapped handler. Only existing methods are cached, so the
@@ -111,6 +115,8 @@ class CallInterceptor(Interceptor):
             behaviour = partial(_write_all, behaviour)
         if counted:
             behaviour = partial(_retry_not_found, behaviour)
+        if method in READS_OF_VALUES:
+            behaviour = partial(self._large_responses.read, behaviour)
         if checked:
             behaviour = partial(_check_and_call, behaviour)
         if self._access is not None and not method.startswith(UNCHECKED_PREFIX):
@@ -130,6 +136,8 @@ class CallInterceptor(Interceptor):
                     return await behaviour(request, context)
 
         deserializer = handler.request_deserializer
+        if counted and deserializer is not None:
+            deserializer = partial(self._large_requests.parse, deserializer)
         if not handler.request_streaming:
             deserializer = _returning_errors(deserializer, MAX_REQUEST_BYTES.get(method, MAX_OTHER_REQUEST_BYTES))
         return make(wrapped, request_deserializer=deserializer, response_serializer=handler.response_serializer)

@@ -1,0 +1,54 @@
+"""Lets the reads of large payloads and results take turns. A response stays in memory until its caller has it."""
+
+import asyncio
+from typing import Any
+
+from raftsched.api.access.guard import Behaviour
+from raftsched.api.calls.grpc_types import RpcContext
+
+# The calls that may return a large payload or result. They change nothing, and so can be repeated.
+READS_OF_VALUES = (
+    "/raftsched.v1.ChildService/ListChildren",
+    "/raftsched.v1.ExecutionService/GetExecution",
+    "/raftsched.v1.ExecutionService/GetResult",
+    "/raftsched.v1.ExecutionService/WaitForResults",
+    "/raftsched.v1.JobService/GetJob",
+)
+LARGE_BYTES = 512 << 10
+AT_ONCE = 16
+# A turn ends after this time at the latest, so that a few slow callers cannot stop all others.
+LONGEST_TURN_S = 2.0
+
+
+class LargeResponses:
+    """The turns of one server. Only the event loop uses it."""
+
+    def __init__(self) -> None:
+        self._turns = asyncio.Semaphore(AT_ONCE)
+
+    async def read(self, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+        """Runs a read. If its response is large and has to wait, it is dropped, and read again in its turn."""
+        response = await behaviour(request, context)
+        if response.ByteSize() <= LARGE_BYTES:
+            return response
+        if self._turns.locked():
+            response = None
+        await self._begin_turn()
+        return await behaviour(request, context) if response is None else response
+
+    async def _begin_turn(self) -> None:
+        """The turn ends with the current task: gRPC and aiohttp have one for each call, which sends the response."""
+        await self._turns.acquire()
+        task = asyncio.current_task()
+        assert task is not None
+        timer: asyncio.TimerHandle | None
+
+        def end(_task: object = None) -> None:
+            nonlocal timer
+            if timer is not None:
+                timer.cancel()
+                timer = None
+                self._turns.release()
+
+        timer = asyncio.get_running_loop().call_later(LONGEST_TURN_S, end)
+        task.add_done_callback(end)

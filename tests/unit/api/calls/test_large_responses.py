@@ -1,0 +1,34 @@
+"""Large responses take turns."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from raftsched.api.calls import large_responses
+from raftsched.api.calls.large_responses import AT_ONCE, LARGE_BYTES, LargeResponses
+from raftsched.v1.execution_pb2 import GetResultResponse
+from tests.waiting import eventually
+
+
+async def read(size_bytes: int, _context: object) -> GetResultResponse:
+    return GetResultResponse(result=bytes(size_bytes))
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+async def test_a_large_response_waits_until_another_is_sent_or_slow(
+    is_slow: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(large_responses, "LONGEST_TURN_S", 0 if is_slow else 3_600)
+    responses, sending, sent = LargeResponses(), list[int](), asyncio.Event()
+
+    async def call(size_bytes: int, context: Any = None) -> None:
+        sending.append(len((await responses.read(read, size_bytes, context)).result))
+        await sent.wait()
+
+    calls = asyncio.gather(*map(call, [LARGE_BYTES] * (AT_ONCE + 1) + [1]))
+    if is_slow:
+        await eventually(lambda: len(sending) == AT_ONCE + 2, "all are being sent")
+    sent.set()
+    await calls
+    assert sending == [LARGE_BYTES] * AT_ONCE + [1, LARGE_BYTES]
