@@ -20,7 +20,10 @@ _HEARTBEAT_FRACTION = 0.1
 MAX_UPLOAD_BYTES = MAX_RESULT_BYTES + (1 << 20)
 # The size of all Acks that a node is receiving in fragments or committing.
 UPLOAD_BUDGET_BYTES = 48 << 20
-# An upload that waits for that budget or for its commit gets a receipt this often, so that the worker keeps waiting.
+# An upload that has been arriving for this long is *slow*. Those have a budget of their own, and hold up no others.
+_SLOW_AFTER_S = 1.5
+SLOW_BUDGET_BYTES = 256 << 20
+# An upload that waits for the budget or for its commit gets a receipt this often, so that the worker keeps waiting.
 _BUSY_EVERY_S = 1.0
 
 Send = Callable[[worker_pb2.ServerMessage], None]
@@ -59,12 +62,16 @@ class Download:
 
 
 class UploadBudget:
-    """Admits the uploads of all streams in order. Invariant: the admitted ones fit into UPLOAD_BUDGET_BYTES."""
+    """Admits the uploads of all streams in order.
+
+    Invariant: each admitted upload counts either against `_free_bytes` or, in `_slow`, against SLOW_BUDGET_BYTES.
+    """
 
     def __init__(self) -> None:
         self._free_bytes = UPLOAD_BUDGET_BYTES
         # An ordered set.
         self._waiting: dict[Upload, None] = {}
+        self._slow: dict[Upload, int] = {}
 
     def enter(self, upload: "Upload") -> None:
         self._waiting[upload] = None
@@ -73,15 +80,24 @@ class UploadBudget:
     def leave(self, upload: "Upload") -> None:
         if upload in self._waiting:
             del self._waiting[upload]
+        elif upload in self._slow:
+            del self._slow[upload]
         else:
             self._free_bytes += upload.size_bytes
         self._admit()
+
+    def note_slow(self, upload: "Upload") -> None:
+        """Moves an admitted upload to the budget of the slow ones, if that has room."""
+        if upload not in self._slow and sum(self._slow.values()) + upload.size_bytes <= SLOW_BUDGET_BYTES:
+            self._slow[upload] = upload.size_bytes
+            self._free_bytes += upload.size_bytes
+            self._admit()
 
     def _admit(self) -> None:
         while self._waiting and (first := next(iter(self._waiting))).size_bytes <= self._free_bytes:
             del self._waiting[first]
             self._free_bytes -= first.size_bytes
-            first.ask_for_more()
+            first.admit()
 
 
 class Upload:
@@ -100,10 +116,15 @@ class Upload:
         self._budget, self._send, self._sizes = budget, send, _Sizes(heartbeat_interval_s)
         # Whether it is the worker's turn.
         self._awaits_fragment = False
-        self._timer = asyncio.get_running_loop().call_later(_BUSY_EVERY_S, self._say_if_busy)
+        self._admitted_s = 0.0
+        self._timer = asyncio.get_running_loop().call_later(_BUSY_EVERY_S, self._check_progress)
         budget.enter(self)
 
-    def ask_for_more(self) -> None:
+    def admit(self) -> None:
+        self._admitted_s = time.monotonic()
+        self._ask_for_more()
+
+    def _ask_for_more(self) -> None:
         self._awaits_fragment = True
         self._send_receipt(self._sizes.next_bytes())
 
@@ -113,7 +134,7 @@ class Upload:
         if not self._awaits_fragment or len(self._data) + fragment.remaining_bytes != self.size_bytes:
             raise ProtocolViolation("must follow the receipt of the previous one, and continue it", field="fragment")
         if fragment.remaining_bytes:
-            self.ask_for_more()
+            self._ask_for_more()
             return None
         message = worker_pb2.WorkerMessage.FromString(bytes(self._data))
         if not message.HasField("ack"):
@@ -127,10 +148,12 @@ class Upload:
         self._budget.leave(self)
         self._send_receipt(SMALLEST_BYTES)
 
-    def _say_if_busy(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_BUSY_EVERY_S, self._say_if_busy)
+    def _check_progress(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_BUSY_EVERY_S, self._check_progress)
         if not self._awaits_fragment:
             self._send_receipt(0)
+        elif time.monotonic() - self._admitted_s >= _SLOW_AFTER_S:
+            self._budget.note_slow(self)
 
     def _send_receipt(self, next_bytes: int) -> None:
         self._send(worker_pb2.ServerMessage(fragment_receipt=worker_pb2.FragmentReceipt(next_bytes=next_bytes)))
