@@ -18,6 +18,7 @@ from raftsched.client.errors import (
     DeadlineExceeded,
     DisksNearlyFull,
     InvalidField,
+    NoQuorum,
     OutcomeUnknown,
     Overloaded,
     RaftschedError,
@@ -226,6 +227,8 @@ class NodePool(ABC):
         best_error = before
         is_one_round = (limit := _limit.get()) is not None and limit.is_one_round
         round_size = max(len(self._nodes), _MIN_ROUND if is_one_round else 1)
+        # A large send has its extra time for the transfer, and not for waiting out an outage.
+        outage_deadline_s = min(deadline_s, began_s + current_timeout_s(timeout_s)) if work_s else deadline_s
         is_small_send = limit is not None and not work_s
         while True:
             node = self._pick() if address is None else self._named(address)
@@ -266,7 +269,8 @@ class NodePool(ABC):
             if address is not None or attempts % round_size == 0:
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
-            if now_s + wait_s >= deadline_s or (wait_s and is_one_round):
+            is_outage = was_never_sent(best_error) or isinstance(error, NoQuorum)
+            if now_s + wait_s >= (outage_deadline_s if is_outage else deadline_s) or (wait_s and is_one_round):
                 tried = self.addresses if address is None else (address,)
                 if was_never_sent(best_error):
                     raise unreachable_error(tried, best_error, self.target.credentials)

@@ -41,6 +41,8 @@ _WAIT_FRACTION = 0.8
 _NO_SLOT = "all connections are taken by earlier calls, which are still waiting for the cluster"
 # A large request gets extra time, at this rate.
 _SLOWEST_BYTES_PER_S = 200_000
+# With this much extra time, a request takes a new connection, whose handshake reveals a hung node much sooner.
+_LONG_TRANSFER_S = 2.0
 # The first attempt gets at most this fraction of the timeout, but no less than `_SHORTEST_ATTEMPT_S`. A timeout of a
 # few seconds then leaves time to pass a node that hangs, and to wait for the election of its successor.
 _FIRST_ATTEMPT_FRACTION = 0.2
@@ -74,7 +76,7 @@ class SocketPool(NodePool):
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float, **options: Any
     ) -> Response:
-        if hasattr(request, "ByteSize") and (extra_s := request.ByteSize() // (_SLOWEST_BYTES_PER_S // 10) / 10):
+        if extra_s := _transfer_s(request):
             timeout_s += extra_s
             options["work_s"] = options.get("work_s", 0.0) + extra_s
         mutates = bool(options.get("mutates") or getattr(request, "request_id", ""))
@@ -139,15 +141,20 @@ class SocketPool(NodePool):
     ) -> Response:
         self.enter_loop()
         began_s, tls, resolver = blocking.now_s(), self.target.tls_context(), self._resolvers[node.address]
-        if (idle := self._newest_idle(node.address, tls)) is not None:
+        idle, reserved_s = self._newest_idle(node.address, tls), 0.0
+        if timeout_s > _LONG_TRANSFER_S and (transfer_s := _transfer_s(request)) >= _LONG_TRANSFER_S:
+            reserved_s = min(transfer_s, timeout_s - _SHORTEST_ATTEMPT_S)
+            if idle is not None:
+                idle[1].connection.close()
+        if idle is not None and not reserved_s:
             stubs, channel = idle
         else:
-            connection, timeout_s = await Connection.open(resolver, tls, timeout_s)
+            connection, timeout_s = await Connection.open(resolver, tls, timeout_s - reserved_s)
             stubs = Stubs(channel := _Channel(self, connection))
         is_healthy = False
         try:
             rpc = partial(method(stubs), metadata=self.target.metadata())
-            response = await call_any_release(rpc, request, timeout_s)
+            response = await call_any_release(rpc, request, timeout_s + reserved_s)
             is_healthy = True
             return response
         except RaftschedError as error:
@@ -218,6 +225,12 @@ class _Stream:
 
     def cancel(self) -> None:
         self._connection.close()
+
+
+def _transfer_s(request: object) -> float:
+    """Returns the extra time for a request, rounded down to tenths of a second."""
+    size_bytes: int = request.ByteSize() if hasattr(request, "ByteSize") else 0
+    return size_bytes // (_SLOWEST_BYTES_PER_S // 10) / 10
 
 
 def _parsed(response: bytes, kind: type[Parsed]) -> Parsed:

@@ -364,3 +364,16 @@ async def test_every_kind_of_credentials_connects_or_is_refused_as_in_grpc(tls_n
         with pytest.raises(Unavailable, match="both sides use TLS") as raised:
             await send(application(address, credentials=credentials)[1])
         assert raised.type is Unavailable
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_large_send_gets_no_extra_time_in_an_outage(hangs: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sockets, "_SLOWEST_BYTES_PER_S", 10)
+    monkeypatch.setattr(sockets, "_SHORTEST_ATTEMPT_S", 0.05)
+    with socket.socket() as node:
+        node.bind(("127.0.0.1", 0))
+        if hangs:
+            node.listen()
+        _, note = application(f"127.0.0.1:{node.getsockname()[1]}", send_timeout=0.05)
+        with pytest.raises(Unavailable):
+            await asyncio.wait_for(note.asend("a" * 100_000), DEADLINE_S)
