@@ -139,7 +139,7 @@ RETENTION = struct.Struct(">QB")
 # extras: the optional data of a job, by kind. An absent row means 0, or none.
 # * EXTRA_RUNS: the number of scheduled occurrences that have started or are queued, u64. Only for jobs with max_runs.
 # * EXTRA_WAITING: an occurrence in the overlap queue: scheduled_for_ms u64, cause u8, profile u32 (0: the job's), and
-#   with OWN_PAYLOAD its payload.
+#   with OWN_PAYLOAD its payload, unless that is large (jobs/movable_payloads.py).
 # * EXTRA_PAUSE: paused_ms u64, resumed_ms u64 (0 while paused), note utf-8.
 # * EXTRA_RETENTION: for a job that keeps only max_executions executions, retention counts back from the newest
 #   (state/rules/retention/max_executions.py). The row has the oldest execution to keep u64 (0: all), the execution at

@@ -98,12 +98,14 @@ def test_the_etag_follows_a_payload_across_sizes(node: Node) -> None:
     assert len(etags) == 4
 
 
-def test_an_overlap_queue_reads_a_payload_only_to_start_it(node: Node) -> None:
+def test_an_overlap_queue_reads_a_payload_only_to_lease_it(node: Node) -> None:
     session = node.open_session()
     running = node.run(session, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
     for payload in (LARGE + b"1", LARGE + b"2"):
         node.want(Triggered, command_pb2.TriggerJob(job=1, payload=payload))
-    node.ack(running.token, running.executions)
+    with reading_nothing_large():
+        node.ack(running.token, running.executions)
+    node.check()
     running = node.lease(session)
     assert running.payloads == [LARGE + b"1"]
     node.release(running.token, running.executions)
@@ -114,6 +116,17 @@ def test_an_overlap_queue_reads_a_payload_only_to_start_it(node: Node) -> None:
         assert node.want(Reclaimed, command_pb2.Sweep(limit=10_000)).removed
         node.want(JobChanged, command_pb2.DeleteJob(job=1))
     assert not node.table("execution_payloads")
+
+
+def test_a_large_payload_from_an_overlap_queue_is_replayed(node: Node) -> None:
+    session = node.open_session()
+    running = node.run(session, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE)
+    node.want(Triggered, command_pb2.TriggerJob(job=1, payload=LARGE))
+    node.ack(running.token, running.executions)
+    running = node.lease(session)
+    node.fail(running.token, running.executions, permanent=True)
+    node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(running.executions[0])))
+    assert node.lease(session).payloads == [LARGE]
 
 
 def test_a_flow_and_its_retention_read_neither_payloads_nor_results(node: Node) -> None:

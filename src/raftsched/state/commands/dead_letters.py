@@ -25,7 +25,7 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families, superseded, trees
 from raftsched.store.executions.replays import keeps_payload
-from raftsched.store.jobs import job_table, key_rows, payloads
+from raftsched.store.jobs import job_table, key_rows, movable_payloads, payloads
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
 # The most bytes of large payloads that one command copies.
@@ -185,6 +185,7 @@ def _start_replay(
     has_own = keeps_payload(context.level, execution_row)
     present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
+    payload_key = movable_payloads.key_of(writer, execution_key)
     started = overlap.start(
         context,
         packed_job,
@@ -192,7 +193,7 @@ def _start_replay(
         old.scheduled_for_ms,
         cause,
         profile=keys.pack_small_id(present.id),
-        payload=payloads.read_counted(writer, tables.execution_payloads, execution_key) if has_own else None,
+        payload=payloads.read_counted(writer, tables.execution_payloads, payload_key) if has_own else None,
         ignore_overlap=True,
     )
     new_key, job_rows[packed_job] = started.execution_key, started.job_row

@@ -15,6 +15,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
+from raftsched.store.jobs import movable_payloads
 
 
 def grant(
@@ -76,5 +77,6 @@ def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     with writer.prefetching("payloads", taken["job"]):
         payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.packed_jobs())]
     for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
-        (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])
+        key = movable_payloads.key_of(writer, keys.pack_id(taken.ids.item(at)))
+        (payloads[at],) = writer.get_all(tables.execution_payloads, [key])
     return payloads

@@ -17,7 +17,7 @@ from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, movable_payloads
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1 import execution_pb2
 
@@ -161,4 +161,4 @@ def own_payload(view: View, record: ExecutionRecord) -> bytes | None:
     """Returns the execution's own payload; None if it uses its job's payload."""
     if not record.row.flags & rows.OWN_PAYLOAD:
         return None
-    return view.get(view.tables.execution_payloads, keys.pack_id(record.id)) or b""
+    return view.get(view.tables.execution_payloads, movable_payloads.key_of(view, keys.pack_id(record.id))) or b""

@@ -19,7 +19,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
-from raftsched.store.jobs import payloads
+from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.store.writer import Writer
 from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
 
@@ -75,7 +75,7 @@ def put(writer: Writer, journal: StoredJournal) -> None:
 def payload_digest(writer: Writer, execution: int, execution_row: bytes) -> bytes:
     """Returns the hash of the payload that a lease of the execution would carry."""
     if execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
-        table, key = writer.tables.execution_payloads, keys.pack_id(execution)
+        table, key = writer.tables.execution_payloads, movable_payloads.key_of(writer, keys.pack_id(execution))
     else:
         table, key = writer.tables.payloads, execution_row[rows.EXECUTION_JOB]
     return payloads.stored_digest(writer, table, key) or keys.digest_key((payloads.read_counted(writer, table, key),))

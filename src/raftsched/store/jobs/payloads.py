@@ -5,6 +5,8 @@
 
 Invariant: a payload has a digest row exactly if it is *large*: above SMALL_PAYLOAD_MAX_BYTES, which needs level 5.
 Etags and journals depend on payloads, and the digest saves them from reading megabytes.
+
+An execution's payload may lie under another key; `movable_payloads.key_of` finds it.
 """
 
 from collections.abc import Sequence

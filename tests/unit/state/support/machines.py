@@ -505,7 +505,10 @@ class Node:
 
     def _check_payload_digests(self) -> None:
         for stored in map(self.table, ("payloads", "execution_payloads")):
-            assert {key[: keys.ID_BYTES]: value for key, value in stored if len(key) > keys.ID_BYTES} == {
+            present = {key for key, _ in stored}
+            # No digest has outlived its payload. The two lengths are those of ordinary and of movable payloads.
+            assert all(key[:-1] in present for key in present if len(key) in (9, 18))
+            assert {key[:-1]: value for key, value in stored if key[:-1] in present} == {
                 key: keys.digest_key((value,)) for key, value in stored if len(value) > SMALL_PAYLOAD_MAX_BYTES
             }
 

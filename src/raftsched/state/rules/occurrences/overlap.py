@@ -20,7 +20,7 @@ from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, payloads
+from raftsched.store.jobs import job_table, movable_payloads, payloads
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
@@ -122,7 +122,7 @@ def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
     ):
         (occurrence,) = first
         is_late = start_deadline.has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause)
-        payload = None if is_late else overlap_queue.payload_of(context, packed_job, occurrence)
+        payload = None if is_late else overlap_queue.take_payload(context, packed_job, occurrence)
         overlap_queue.remove(context, packed_job, occurrence.place)
         if is_late:
             start_deadline.skip_unfired(context, packed_job, job_row, occurrence.scheduled_for_ms, occurrence.cause)
@@ -270,7 +270,7 @@ def _spawn(
     scheduled_for_ms: int,
     cause: int,
     profile: bytes | None,
-    payload: bytes | None,
+    payload: overlap_queue.Payload | None,
 ) -> tuple[bytes, bytes]:
     before = job_row[rows.JOB_LAST_EXECUTION]
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
@@ -298,13 +298,19 @@ def _spawn(
     return execution_key, job_row
 
 
-def set_own_payload(context: ApplyContext, execution_key: bytes, payload: bytes, *, is_old: bool = False) -> None:
+def set_own_payload(
+    context: ApplyContext, execution_key: bytes, payload: overlap_queue.Payload, *, is_old: bool = False
+) -> None:
     """Stores a payload for this execution alone, which it uses instead of the job's.
 
     `is_old` means that the payload is a copy of the job's payload from before an update.
     """
     flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.OWN_PAYLOAD_TYPES else 0)
     execution_row = context.executions.get_all([execution_key])[0]
-    value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=len(payload))
+    size_bytes = len(payload) if isinstance(payload, bytes) else payload.size_bytes
+    value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=size_bytes)
     context.executions.put(execution_key, value, same_state=True)
-    payloads.put(context.writer, context.tables.execution_payloads, execution_key, payload)
+    if isinstance(payload, bytes):
+        payloads.put(context.writer, context.tables.execution_payloads, execution_key, payload)
+    else:
+        movable_payloads.give(context.writer, movable_payloads.execution_owner(execution_key), payload)

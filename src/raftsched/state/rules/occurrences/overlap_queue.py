@@ -6,12 +6,16 @@ A queued occurrence has no execution yet. overlap.py decides when occurrences en
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import keys, rows
 from raftsched.store.cursors import heads_with_prefix
 from raftsched.store.files import large_values
+from raftsched.store.jobs import movable_payloads
 from raftsched.store.writer import has_at_least
+
+Payload = bytes | movable_payloads.Reference
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +47,15 @@ def of_job(context: ApplyContext, packed_job: bytes, limit: int | None = None) -
     return [QueuedOccurrence.unpack(key, head) for key, head in islice(found, limit)]
 
 
-def payload_of(context: ApplyContext, packed_job: bytes, occurrence: QueuedOccurrence) -> bytes | None:
-    """Returns the own payload of an occurrence that is still queued; None if it uses the job's payload."""
+def take_payload(context: ApplyContext, packed_job: bytes, occurrence: QueuedOccurrence) -> Payload | None:
+    """Returns the own payload of an occurrence that is still queued; None if it uses the job's payload.
+
+    The caller must pass the payload on, to an execution or to another queue, and `remove` the occurrence.
+    """
     if not occurrence.has_payload:
         return None
+    if reference := movable_payloads.take(context.writer, movable_payloads.queue_owner(packed_job, occurrence.place)):
+        return reference
     cursor = large_values.of(context.writer.cursor(context.tables.extras))
     value = cursor.get(keys.extra_waiting(packed_job, occurrence.place))
     assert value is not None
@@ -74,7 +83,7 @@ def add(
     scheduled_for_ms: int,
     cause: int,
     profile: bytes | None,
-    payload: bytes | None,
+    payload: Payload | None,
 ) -> int:
     """Appends an occurrence to the queue, and returns its sequence number."""
     end = keys.after_prefix(keys.extra(packed_job, keys.EXTRA_WAITING)) or b""
@@ -88,13 +97,19 @@ def add(
     if payload is not None:
         cause |= rows.OWN_PAYLOAD
     value = rows.WAITING.pack(scheduled_for_ms, cause, keys.unpack_small_id(profile) if profile is not None else 0)
-    value += payload or b""
+    if isinstance(payload, bytes) and len(payload) > SMALL_PAYLOAD_MAX_BYTES:
+        payload = movable_payloads.store(context.writer, payload)
+    if isinstance(payload, movable_payloads.Reference):
+        movable_payloads.give(context.writer, movable_payloads.queue_owner(packed_job, place), payload)
+    else:
+        value += payload or b""
     context.writer.put(context.tables.extras, keys.extra_waiting(packed_job, place), value)
     return place
 
 
 def remove(context: ApplyContext, packed_job: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(packed_job, place))
+    movable_payloads.delete(context.writer, movable_payloads.queue_owner(packed_job, place))
     context.catalog.marks.note_reference_dropped()
     completed_pause.clear_if_idle(context, packed_job)
     operation_queue.wake_retirement(context, packed_job)

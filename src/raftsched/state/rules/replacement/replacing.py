@@ -180,7 +180,7 @@ def _transfer_queue(
             profile = one.profile if one.has_payload else None
             if profile is not None:
                 context.catalog.keep_profile(profile)
-            payload = overlap_queue.payload_of(context, packed_job, one)
+            payload = overlap_queue.take_payload(context, packed_job, one)
             place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, profile, payload)
             start_deadline.watch_queued(context, settings, taker, place, one.scheduled_for_ms, one.cause)
             passed.add(one.place)

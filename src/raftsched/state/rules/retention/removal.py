@@ -19,7 +19,7 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.store import arrays, keys, rows
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families, shared_attempts
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, movable_payloads
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
 from raftsched.store.records import trace_rows
@@ -48,6 +48,7 @@ def remove_executions(
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
         _remove_prefixed(context, table, execution_keys)
+    movable_payloads.delete_of_executions(context.writer, execution_keys)
     if context.writer.has_rows(tables.families):
         kept_children.on_executions_removed(context, execution_keys)
         _remove_prefixed(context, tables.families, [families.BY_EXECUTION + key for key in execution_keys])
@@ -94,6 +95,7 @@ def remove_closed_jobs(
     with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, packed_jobs)])
     prefixes = [packed_job + kind for packed_job in map(keys.pack_id, with_extras) for kind in _EXTRAS]
     _remove_prefixed(context, context.tables.extras, prefixes)
+    movable_payloads.delete_of_queues(context.writer, packed_jobs)
     traces.forget(context, trace_rows.OF_JOB, packed_jobs)
     if context.writer.has_rows(context.tables.families):
         _remove_prefixed(
