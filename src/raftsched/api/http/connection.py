@@ -95,6 +95,9 @@ class Connection(web.RequestHandler):
             return await super().finish_response(request, resp, start_time)
         finally:
             self._body, self._has_pending_response = None, False
+            if isinstance(resp, web.Response):
+                # aiohttp keeps a connection's last response until the next one, and the body may have megabytes.
+                resp.body = None
             if is_last:
                 self.force_close()
 
