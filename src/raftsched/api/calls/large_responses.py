@@ -18,6 +18,8 @@ LARGE_BYTES = 512 << 10
 AT_ONCE = 16
 # A turn ends after this time at the latest, so that a few slow callers cannot stop all others.
 LONGEST_TURN_S = 2.0
+# The most responses that are being sent, including those whose turn has ended.
+MAX_UNSENT = 48
 
 
 class LargeResponses:
@@ -25,22 +27,25 @@ class LargeResponses:
 
     def __init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE)
+        self._unsent = asyncio.Semaphore(MAX_UNSENT)
 
     async def read(self, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         """Runs a read. If its response is large and has to wait, it is dropped, and read again in its turn."""
         response = await behaviour(request, context)
         if response.ByteSize() <= LARGE_BYTES:
             return response
-        if self._turns.locked():
+        if self._unsent.locked() or self._turns.locked():
             response = None
         await self._begin_turn()
         return await behaviour(request, context) if response is None else response
 
     async def _begin_turn(self) -> None:
         """The turn ends with the current task: gRPC and aiohttp have one for each call, which sends the response."""
-        await self._turns.acquire()
         task = asyncio.current_task()
         assert task is not None
+        await self._unsent.acquire()
+        task.add_done_callback(lambda _task: self._unsent.release())
+        await self._turns.acquire()
         timer: asyncio.TimerHandle | None
 
         def end(_task: object = None) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.api.calls import large_responses
-from raftsched.api.calls.large_responses import AT_ONCE, LARGE_BYTES, LargeResponses
+from raftsched.api.calls.large_responses import AT_ONCE, LARGE_BYTES, MAX_UNSENT, LargeResponses
 from raftsched.v1.execution_pb2 import GetResultResponse
 from tests.waiting import eventually
 
@@ -32,3 +32,22 @@ async def test_a_large_response_waits_until_another_is_sent_or_slow(
     sent.set()
     await calls
     assert sending == [LARGE_BYTES] * AT_ONCE + [1, LARGE_BYTES]
+
+
+async def test_callers_that_read_nothing_hold_a_limited_number_of_responses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(large_responses, "LONGEST_TURN_S", 0)
+    responses, sending = LargeResponses(), list[int]()
+
+    async def call(number: int, context: Any = None) -> None:
+        await responses.read(read, LARGE_BYTES, context)
+        sending.append(number)
+        await asyncio.Event().wait()
+
+    calls = [asyncio.create_task(call(number)) for number in range(2 * MAX_UNSENT)]
+    await eventually(lambda: len(sending) == MAX_UNSENT, "the limit is reached")
+    calls[0].cancel()
+    await eventually(lambda: len(sending) == MAX_UNSENT + 1, "one more is being sent")
+    assert sorted(sending) == [*range(MAX_UNSENT + 1)]
+    for one in calls:
+        one.cancel()
+    await asyncio.wait(calls)
