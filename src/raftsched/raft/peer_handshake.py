@@ -101,7 +101,7 @@ class PeerDialer:
         """
         problems = []
         for auth in self._auth_methods():
-            connected = socket.create_connection(self._address, HANDSHAKE_TIMEOUT_S)
+            connected = connect(self._address)
             try:
                 connected.sendall(auth.preamble)
                 if auth.tls is not None:
@@ -220,6 +220,16 @@ class PeerListener:
             if compare_digest(auth.preamble, preamble):
                 return auth
         raise ConnectionError("the peer has none of this node's cluster secrets")
+
+
+def connect(address: tuple[str, int]) -> socket.socket:
+    """Connects without keeping a node on this machine from listening on the connection's source port.
+
+    The kernel may choose the port of a node that is down, even of the one that is being dialed.
+    """
+    connected = socket.create_connection(address, HANDSHAKE_TIMEOUT_S)
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return connected
 
 
 def _listener(host: str, port: int) -> socket.socket:
