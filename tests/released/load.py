@@ -1,6 +1,8 @@
 """The workload during an upgrade: jobs that recur every second, and a worker and a calling program of each release."""
 
 from collections import Counter
+from functools import partial
+from pathlib import Path
 
 from raftsched.v1 import job_pb2
 from tests.checker import Accepted, Run, check
@@ -11,6 +13,9 @@ from tests.waiting import TIMEOUT_SCALE, until
 
 # The longest delay from due time to start. It covers an election, a lease lost with its node, and a busy machine.
 ALLOWANCE_MS = int(60_000 * TIMEOUT_SCALE)
+# Besides the shared queue, each worker has one of its own, with one of the jobs. Nothing divides a light load evenly:
+# the node that asks first gets all that its workers have credit for, so one worker may get none of the shared jobs.
+OWN_QUEUES = ("old", "new")
 
 
 class Load:
@@ -20,8 +25,9 @@ class Load:
         self._cluster = cluster
         self._keys = [f"tick {number}" for number in range(per_second)]
         self._callers = []
-        for name, python in (("old", old), ("new", NEW)):
-            cluster.start_worker(f"worker-{name}", "--concurrency=100", python=python)
+        for name, python in zip(OWN_QUEUES, (old, NEW), strict=True):
+            queues = "--queue=default", f"--queue={name}"
+            cluster.start_worker(f"worker-{name}", "--concurrency=100", *queues, python=python)
             command = [python, "-m", "tests.released.caller", name, *cluster.addresses.values()]
             caller = Process(f"caller-{name}", command, cluster.directory / "logs" / f"caller-{name}.log", {})
             cluster.workers[caller.name] = caller
@@ -36,19 +42,20 @@ class Load:
         for job in jobs:
             job.cron.expression = "* * * * * *"
             job.catch_up, job.overlap = job_pb2.CATCH_UP_POLICY_ALL, job_pb2.OVERLAP_POLICY_ALLOW
+        for job, queue in zip(jobs, OWN_QUEUES, strict=False):
+            job.queue = queue
         return jobs
 
     def wait_progress(self) -> None:
         """Waits until both workers have logged further runs, and both callers have made further calls."""
         files = [*self._cluster.runs_directory.iterdir(), *(caller.log_path for caller in self._callers)]
-        sizes = {file: file.stat().st_size for file in files}
+        for file, size in {file: file.stat().st_size for file in files}.items():
+            until(partial(self._has_grown, file, size), f"the worker or caller with {file.name} makes progress", 60)
 
-        def have_grown() -> bool:
-            for process in self._cluster.workers.values():
-                process.require_alive()
-            return all(file.stat().st_size > size for file, size in sizes.items())
-
-        until(have_grown, "workers and callers of both releases make progress", 60)
+    def _has_grown(self, file: Path, size: int) -> bool:
+        for process in self._cluster.workers.values():
+            process.require_alive()
+        return file.stat().st_size > size
 
     def finish(self) -> None:
         """Stops the callers. Asserts that no call failed, and that no run so far was lost, early or duplicated."""
