@@ -28,11 +28,14 @@ class LargeResponses:
     def __init__(self) -> None:
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._unsent = asyncio.Semaphore(MAX_UNSENT)
+        # The tasks that count against `_unsent`. One HTTP request may make several reads, one after the other. It must
+        # not wait for a second turn, or enough such requests would all wait for each other.
+        self._admitted: set[asyncio.Task[Any]] = set()
 
     async def read(self, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         """Runs a read. If its response is large and has to wait, it is dropped, and read again in its turn."""
         response = await behaviour(request, context)
-        if response.ByteSize() <= LARGE_BYTES:
+        if response.ByteSize() <= LARGE_BYTES or asyncio.current_task() in self._admitted:
             return response
         if self._unsent.locked() or self._turns.locked():
             response = None
@@ -44,7 +47,8 @@ class LargeResponses:
         task = asyncio.current_task()
         assert task is not None
         await self._unsent.acquire()
-        task.add_done_callback(lambda _task: self._unsent.release())
+        self._admitted.add(task)
+        task.add_done_callback(self._leave)
         await self._turns.acquire()
         timer: asyncio.TimerHandle | None
 
@@ -57,3 +61,7 @@ class LargeResponses:
 
         timer = asyncio.get_running_loop().call_later(LONGEST_TURN_S, end)
         task.add_done_callback(end)
+
+    def _leave(self, task: asyncio.Task[Any]) -> None:
+        self._admitted.remove(task)
+        self._unsent.release()

@@ -51,3 +51,18 @@ async def test_callers_that_read_nothing_hold_a_limited_number_of_responses(monk
     for one in calls:
         one.cancel()
     await asyncio.wait(calls)
+
+
+async def test_calls_that_read_twice_do_not_wait_for_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Over HTTP, a call with a job's name and If-Match gets the job once for its id, and once for its etag."""
+    monkeypatch.setattr(large_responses, "LONGEST_TURN_S", 0)
+    responses = LargeResponses()
+
+    async def call(context: Any = None) -> None:
+        for _ in range(2):
+            await responses.read(read, LARGE_BYTES, context)
+            await asyncio.sleep(0)
+
+    calls = asyncio.gather(*(call() for _ in range(2 * MAX_UNSENT)))
+    await eventually(calls.done, "all calls have ended")
+    await calls
