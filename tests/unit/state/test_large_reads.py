@@ -11,9 +11,11 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import DAY_MS, SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dead_letters
 from raftsched.state.commands import update as updating
 from raftsched.state.queries.children import list_children
+from raftsched.state.queries.executions import get_execution, get_result
 from raftsched.state.queries.jobs import get_job, get_listed_job, get_whole_job
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.search.jobs import by_id
@@ -147,6 +149,22 @@ def test_a_flow_and_its_retention_read_neither_payloads_nor_results(node: Node) 
             node.advance(DAY_MS)
             node.reclaim_all(age_ms=1_000)
     assert not node.table("payloads") + node.table("execution_values")
+
+
+def test_the_result_of_a_parent_that_returned_early_is_read_only_to_end_it(node: Node) -> None:
+    parents = [Parent(node) for _ in range(6)]
+    for parent in parents:
+        parent.spawn(1)
+        parent.finish(LARGE)
+    with reading_nothing_large():
+        assert get_execution(node.machine.view(), parents[0].id)
+        node.rewind(1_000)
+        while node.machine.rewind.phase:
+            node.tick()
+    parents[0].run_children(len(parents))
+    assert [parent.state for parent in parents].count(ExecutionState.SUCCEEDED) == 3
+    node.tick()
+    assert [get_result(node.machine.view(), parent.id)[0] for parent in parents] == [LARGE] * len(parents)
 
 
 @pytest.mark.parametrize(("node_level", "changed"), [(levels.LEVEL_4, 8), (levels.LEVEL_5, 5)])

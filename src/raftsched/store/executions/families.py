@@ -364,8 +364,23 @@ def wait_key(family: Family) -> bytes:
 
 
 def wait_of(reader: Reads, family: Family) -> Wait | None:
-    value = reader.get(reader.tables.families, wait_key(family))
-    return Wait.unpack(value) if value else None
+    return wait_at(reader, wait_key(family))
+
+
+def wait_at(reader: Reads, key: bytes) -> Wait | None:
+    """Returns a wait without its `result`, which may have megabytes; see `held_result`."""
+    table = reader.tables.families
+    if not (head := reader.get_part(table, key, 0, _WAIT.size)):
+        return None
+    wait = Wait.unpack(head)
+    return wait if wait.returned else Wait.unpack(reader.get(table, key) or b"")
+
+
+def held_result(writer: Writer, family: Family) -> bytes:
+    """Returns `Wait.result` of a parent that has returned, and counts it towards the command's budget."""
+    (value,) = writer.get_all(writer.tables.families, [wait_key(family)])
+    writer.read_bytes += len(value)
+    return Wait.unpack(value).result
 
 
 def wait_under(reader: Reads, execution: int, token: int) -> Wait | None:

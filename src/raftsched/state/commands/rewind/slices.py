@@ -15,6 +15,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.retention import reindexing
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
+from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.executions import families
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import rewind_rows
@@ -34,6 +35,8 @@ class _Phase:
     prefix: bytes = b""
     # The first level that has this phase. Phases of later levels come last.
     level: int = levels.CLOCK_REWIND
+    # False if the values may be large. `repair` then gets an empty one, and reads what it needs.
+    reads_values: bool = True
 
 
 # Small tables come first. Schedules must be repaired before jobs, which look up their ticks.
@@ -48,7 +51,7 @@ _PHASES = (
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
     _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.FULL_HISTORY_SEARCH),
-    _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN),
+    _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN, reads_values=False),
     _Phase("deadlines", timers.repair_background_work, bytes((keys.BORROWING,)), levels.BORROWED_PLACES),
 )
 
@@ -105,6 +108,8 @@ def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
     found = []
     if phase.table == "jobs":
         found = list(islice(job_table.scan(context.writer, rewind.place), limit + 1))
+    elif not phase.reads_values:
+        found = [(key, b"") for key in islice(keys_with_prefix(cursor, phase.prefix, rewind.place), limit + 1)]
     elif cursor.set_range(rewind.place or phase.prefix):
         found = [(key, value) for key, value in islice(cursor.iternext(), limit + 1) if key.startswith(phase.prefix)]
     for number, (key, value) in enumerate(found):

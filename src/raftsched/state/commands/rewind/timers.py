@@ -98,9 +98,10 @@ def _move_retry(context: ApplyContext, key: bytes) -> bool:
     return True
 
 
-def repair_wait(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Moves back the deadline of a wait for children or for a signal."""
-    wait = families.Wait.unpack(value)
+def repair_wait(context: ApplyContext, key: bytes, _value: bytes) -> None:
+    """Moves back the deadline of a wait for children or for a signal. A wait with a result has no deadline."""
+    wait = families.wait_at(context.writer, key)
+    assert wait is not None
     if wait.deadline_ms != families.NEVER_MS and (excess_ms := context.rewind.excess_ms(wait.began_ms, context.now_ms)):
         wait = wait._replace(began_ms=_back(wait.began_ms, excess_ms), deadline_ms=_back(wait.deadline_ms, excess_ms))
         context.writer.put(context.tables.families, key, wait.pack())

@@ -58,7 +58,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if context.level >= levels.JOURNALS:
         writer.put(table, signal_key + families.ARRIVAL, keys.pack_id(context.token))
     waits = families.wait_key(family) if family else families.key_of(families.WAIT, job)
-    for key in [key for key, _ in families.scan(writer, waits)]:
+    for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
 

@@ -140,6 +140,6 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     context.writer.written_rows += _WAKE_ROWS
     retries.leave_backoff(context, execution_key, execution_row)
     if wait.returned:
-        returning.end(context, execution_key, execution_row, wait.result, spawns)
+        returning.end(context, execution_key, execution_row, families.held_result(context.writer, family), spawns)
     else:
         retries.make_retries_ready(context, [family.execution])
