@@ -227,7 +227,13 @@ func (f *flow) begin(id callID) (*call, error) {
 		f.used[id] = true
 		f.begun++
 	}
-	id.repeat = f.repeats[id]
+	first := id
+	id.repeat = f.repeats[first]
+	// This run does not make the calls that got these failures (J1).
+	for f.active[spawnEntry] == 0 && f.journal.isInSettledCall(id) {
+		id.repeat++
+		f.repeats[first]++
+	}
 	overlaps := f.hasStepOrSpawn()
 	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload)}
 	f.active[id.entryType]++

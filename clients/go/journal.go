@@ -88,6 +88,8 @@ type journal struct {
 	// All required entries before the position checked are reached. No entry from the position beyond on is reached.
 	checked, beyond int
 	hasAdded        bool
+	// firstOpen is the position of the first step that is unsettled, and whose function may therefore run again.
+	firstOpen int
 	// knowsPatches means that checkPatches has found nothing, so it never will.
 	knowsPatches bool
 }
@@ -103,6 +105,9 @@ func newJournal(entries []*pb.JournalEntry) journal {
 	j := journal{entries: entries, positions: make(map[callID]int, len(entries)), reached: make([]bool, len(entries))}
 	for position, entry := range entries {
 		j.positions[idOf(entry)] = position
+		if j.firstOpen == position && (entry.Type != stepEntry || isSettled(entry)) {
+			j.firstOpen++
+		}
 	}
 	return j
 }
@@ -122,6 +127,13 @@ func (j *journal) confirm(id callID) {
 	if j.reach(id) == nil {
 		j.hasAdded, j.beyond = true, len(j.entries)
 	}
+}
+
+// isInSettledCall reports whether the call's entry is a nested, handled failure, and all steps that may have called it
+// are settled.
+func (j *journal) isInSettledCall(id callID) bool {
+	position, found := j.positions[id]
+	return found && position < j.firstOpen && j.entries[position].Nested && j.entries[position].Handled
 }
 
 // hasEntriesAhead reports whether an earlier run got further than this one. A step in progress may reach any entry.

@@ -109,6 +109,7 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 			f.locked(func() { f.failures.notice(entry.FailedSpawns...) })
 		case e.strict:
 			err = f.waitFailure(ctx, entry.FailedSpawns)
+			f.locked(func() { f.latest[subjectOf(id)] = callOutcome{remembered: entry.Handled, calls: f.failures.calls} })
 		default:
 			f.locked(func() { f.failures.reported = append(f.failures.reported, entry.FailedSpawns...) })
 		}

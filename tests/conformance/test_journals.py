@@ -287,8 +287,11 @@ async def test_a_snooze_after_a_final_failure_is_refused(world: World, interpret
         return "fails"
 
     timeout, poll = block("try", wait("paid", ms=1)), ask("poll")
+    failing = spawn("", world.define(ask("child"), child=["refused"] * 4).name), block("try", wait(), RESULTS)
     async with world.worker(interpreter):
         for script, *expected in (
+            ([*failing, step("remind"), poll], "fails", ""),
+            ([*failing, poll], "", ""),
             ([timeout, step("remind"), poll], "fails", "warns"),
             ([timeout, spawn("remind"), wait(), poll], "fails", "warns"),
             ([PAY, poll], "fails", ""),
@@ -367,3 +370,24 @@ async def test_a_patch_applies_after_the_nested_calls_that_a_run_skips(world: Wo
         flow.script = [step("outer") | {"body": [PATCH]}]
         await flow.replay()
         assert (await flow.notes(), flow.asked) == (["outer"], ["old", "outer", "outer"])
+
+
+@rule("J1", "J3", "J10")
+async def test_a_step_that_runs_again_keeps_the_path_of_its_inner_steps(world: World, interpreter: list[str]) -> None:
+    async def asked(handler: str, action: Action, first_answer: str) -> str:
+        flow = await world.start(handler, action, card=[first_answer], outer=["down"])
+        await flow.notes()
+        return " ".join(flow.asked)
+
+    def outer(action: Action) -> Action:
+        return step("outer") | {"body": [action]}
+
+    one_try = block("try", outer(step("card")), otherwise=[step("invoice")])
+    async with world.worker(interpreter):
+        for action, first_answer, expected in (
+            (outer(PAY), "declined", "card invoice outer outer"),
+            (one_try | {"otherwise": [one_try]}, "declined", "card card outer outer"),
+            (outer(block("undo", step("card"), otherwise=[step("log")])), "down", "card log card outer outer"),
+        ):
+            found = await asyncio.gather(*(asked(one, action, first_answer) for one in ("strict", "plain")))
+            assert found == [expected] * 2, action

@@ -105,7 +105,9 @@ class Family:
         if allow_failures:
             self.run.failures.noticed.update(entry.failed_spawns)
         elif self.run.is_strict and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
-            raise await self._first_failure(calls, entry)
+            error = await self._first_failure(calls, entry)
+            self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
+            raise error
         return _signal_value(entry) if signal else None
 
     async def wait_any(

@@ -110,7 +110,7 @@ class _Writer:
 
     def _point(self, **fields: object) -> Action:
         name = self._name("point")
-        fields["follows_failure"] = not {"declined", "timeout"}.isdisjoint(self.flow.notes)
+        fields["follows_failure"] = not {"declined", "timeout", "child failed"}.isdisjoint(self.flow.notes)
         self.flow.places[name] = Place(self._stage, reopens_failure=self._has_recent_failure, **fields)
         return ask(name)
 

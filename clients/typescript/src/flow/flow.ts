@@ -70,10 +70,14 @@ export class Flow {
     return this.#wait(async () => {
       checkOptions(options, { timeoutMs: "a number", failFast: "a boolean", allowFailures: "a boolean" });
       const target = { ...this.#spawns, failFast: options.failFast ?? false };
-      const { children, failedSpawns } = await this.#outcomeOf(target, options, "all children ended");
+      const entry = await this.#outcomeOf(target, options, "all children ended");
+      const { children, failedSpawns } = entry;
       if (!children?.unfinished) this.#spawns.afterSpawn = target.throughSpawn;
       if (options.allowFailures) for (const spawn of failedSpawns) this.#run.unhandled.onNoticed(spawn);
-      else if (failedSpawns.length && this.#run.settings.strict) throw await failureOfWait(this.#run, failedSpawns);
+      else if (failedSpawns.length && this.#run.settings.strict) {
+        this.#run.unhandled.onFailed(entry, entry.handled);
+        throw await failureOfWait(this.#run, failedSpawns);
+      }
     });
   }
 

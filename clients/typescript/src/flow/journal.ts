@@ -22,12 +22,15 @@ export class Journal {
   #checked = 0;
   /** The entries that a run with the same path will reach. */
   readonly #path: readonly JournalEntry[];
+  /** The position of the first step that is unsettled, and whose function may therefore run again. */
+  readonly #firstOpen: number;
   /** Once `unknownPatch` has found none, it never will. */
   #knowsPatches = false;
 
   constructor(entries: readonly JournalEntry[]) {
     this.#entries = entries;
     this.#path = entries.filter((entry) => !mayBeSkipped(entry));
+    this.#firstOpen = entries.find((entry) => entry.type === Type.STEP && !isSettled(entry))?.position ?? Infinity;
     this.#byIdentity = new Map(entries.map((entry) => [identityOf(entry), entry]));
     this.newestSteps = new Map(entries.filter(({ type }) => type === Type.STEP).map((entry) => [entry.name, entry]));
   }
@@ -44,6 +47,11 @@ export class Journal {
     const position = entry?.position ?? this.#entries.length;
     this.#reached.add(position);
     this.#furthest = Math.max(this.#furthest, position);
+  }
+
+  /** Whether the entry is a nested, handled failure, and all steps that may have called it are settled. */
+  isInSettledCall({ nested, handled, position }: JournalEntry): boolean {
+    return nested && handled && position < this.#firstOpen;
   }
 
   /** Whether earlier runs have come further than this one. A step in progress may reach any entry. */

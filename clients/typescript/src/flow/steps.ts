@@ -83,6 +83,8 @@ export class Steps {
   async #reach(step: Step): ReturnType<Run["reach"]> {
     for (; ; step.repeat++) {
       const found = await this.run.reach({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
+      // This run does not make the call that got this failure (rule J1).
+      if (found.entry && this.run.journal.isInSettledCall(found.entry) && !this.run.overlaps.active.spawn) continue;
       const wasRetried = found.settled?.handled && !this.run.journal.newestSteps.get(step.name)?.handled;
       if (!wasRetried || this.run.settings.strict) return found;
       if (!rebuildError(found.settled?.error as StoredError, step.errors, false).lacksClass) return found;

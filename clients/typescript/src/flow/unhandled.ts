@@ -43,7 +43,7 @@ export class Unhandled {
     if (!failure.nested) this.onFailed({ type: JournalEntryType.STEP, name: failure.name }, !("original" in failure));
   }
 
-  /** Notes a step's error or a wait's timeout. */
+  /** Notes the error of a step or a wait. */
   onFailed(call: Call, remembered: boolean): void {
     this.#latest.set(describe(call), { step: call.name ?? "", remembered, calls: this.#calls });
   }

@@ -2,14 +2,14 @@
 
 import asyncio
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 from raftsched.client.flows.journal import Identity
 
 
 class _Failure(NamedTuple):
-    """An error that the SDK has raised in the handler. A wait's timeout has neither a step nor a spawn."""
+    """An error that the SDK has raised in the handler. A wait's failure has neither a step nor a spawn."""
 
     error: BaseException
     # `Failures.calls` at that time.
@@ -33,6 +33,8 @@ class Failures:
         self.noticed: set[int] = set()
         # By the error's id, since an exception need not be hashable.
         self._raised: dict[int, _Failure] = {}
+        # The failures of steps inside steps. They are kept apart, since an outer step usually raises the same error.
+        self._inner: list[_Failure] = []
         # The spawns for which any wait, and the last wait, has reported failed children.
         self._reported: set[int] = set()
         self._last_reported: set[int] = set()
@@ -43,11 +45,16 @@ class Failures:
 
     def begin_call(self) -> None:
         self.calls += 1
-        self._caught.update(id(one.error) for one in self._sources(sys.exception(), set()))
+        self._caught.update(id(one.error) for one in self._sources(sys.exception()))
 
-    def add_step(self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool) -> None:
+    def add_step(
+        self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool, is_inner: bool = False
+    ) -> None:
         failure = _Failure(error, self.calls, call.name, is_concurrent=is_concurrent, is_remembered=is_remembered)
-        self._raised[id(error)] = self._latest[str(call)] = failure
+        if is_inner:
+            self._inner.append(failure)
+        else:
+            self._raised[id(error)] = self._latest[str(call)] = failure
         self._steps_since_wait.append(failure)
 
     def add_child(self, error: BaseException, spawn: int) -> None:
@@ -55,6 +62,10 @@ class Failures:
 
     def add_timeout(self, error: BaseException, call: Identity, *, is_remembered: bool) -> None:
         self._raised[id(error)] = self._latest[str(call)] = _Failure(error, self.calls, is_remembered=is_remembered)
+
+    def add_failed_wait(self, error: BaseException, call: Identity, *, is_remembered: bool) -> None:
+        """Notes that a wait raises a child's failure. `add_child` has the error itself."""
+        self._latest[str(call)] = _Failure(error, self.calls, is_remembered=is_remembered)
 
     def supersede(self, call: Identity) -> None:
         """Notes that a step has succeeded, or that a wait has ended in time."""
@@ -72,11 +83,13 @@ class Failures:
 
     def unhandled(self, error: BaseException) -> tuple[set[str], set[int]]:
         """Returns the steps and spawns to name if the handler ends with this error."""
-        sources, spawns = list(self._sources(error, set())), self.ignored_spawns
+        sources, spawns = self._sources(error), self.ignored_spawns
         if self._is_strict:
             sources = [one for one in sources if not self._has_gone_past(one)]
         elif not sources:
             sources, spawns = self._steps_since_wait, spawns | self._last_reported
+        causes = set(_causes(error, set()))
+        sources = [*sources, *(one for one in self._inner if id(one.error) in causes)]
         if any(one.is_concurrent for one in sources):
             # A TaskGroup cancels the steps beside one that fails. They must run again together with it.
             cancelled = (one for one in self._steps_since_wait if isinstance(one.error, asyncio.CancelledError))
@@ -95,7 +108,7 @@ class Failures:
         """Whether the handler has failed to read an attribute in the remembered error of one of these steps."""
         return isinstance(error, AttributeError) and any(
             error.obj is owner and owner is not None
-            for one in self._raised.values()
+            for one in (*self._raised.values(), *self._inner)
             if one.is_remembered and one.step in steps
             for owner in (one.error, one.error.__cause__, *vars(one.error).values())
         )
@@ -108,20 +121,25 @@ class Failures:
     def _may_count_as_handled(self, failure: _Failure) -> bool:
         return failure.is_remembered or failure.is_concurrent or failure.calls < self.calls
 
-    def _sources(self, error: BaseException | None, seen: set[int]) -> Iterator[_Failure]:
-        """Yields the failures that the error is or wraps.
+    def _sources(self, error: BaseException | None) -> list[_Failure]:
+        """Returns the outermost failures that the error is or wraps."""
+        return [self._raised[one] for one in _causes(error, set(), self._raised) if one in self._raised]
 
-        `__context__` is no wrapping, because every error of a fallback in an `except` block has one. The exception is
-        asyncio's timeout, which in early versions of Python 3.11 refers to its cancellation only in that way.
-        """
-        if error is None or id(error) in seen:
-            return
-        seen.add(id(error))
-        if id(error) in self._raised:
-            yield self._raised[id(error)]
-            return
-        yield from self._sources(error.__cause__, seen)
-        if isinstance(error.__context__, asyncio.CancelledError):
-            yield from self._sources(error.__context__, seen)
-        for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
-            yield from self._sources(member, seen)
+
+def _causes(error: BaseException | None, seen: set[int], stops: Container[int] = ()) -> Iterator[int]:
+    """Yields the ids of the error and of those that it wraps. It does not unwrap the errors in `stops`.
+
+    `__context__` is no wrapping, because every error of a fallback in an `except` block has one. The exception is
+    asyncio's timeout, which in early versions of Python 3.11 refers to its cancellation only in that way.
+    """
+    if error is None or id(error) in seen:
+        return
+    seen.add(id(error))
+    yield id(error)
+    if id(error) in stops:
+        return
+    yield from _causes(error.__cause__, seen, stops)
+    if isinstance(error.__context__, asyncio.CancelledError):
+        yield from _causes(error.__context__, seen, stops)
+    for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+        yield from _causes(member, seen, stops)

@@ -64,6 +64,11 @@ class Journal:
         self._required = [position for position in reversed(range(len(entries))) if self._is_required(position)]
         # The positions of the entries that a run with the same path will reach.
         self._path = [position for position, entry in enumerate(entries) if not _may_be_skipped(entry)]
+        # The position of the first step that is unsettled, and whose function may therefore run again.
+        self._first_open = next(
+            (position for position, entry in enumerate(entries) if entry.type == STEP and not is_settled(entry)),
+            len(entries),
+        )
         # Once `unknown_patch` has found none, it never will.
         self._knows_patches = False
 
@@ -77,6 +82,10 @@ class Journal:
         self._furthest = max(self._furthest, position)
         while self._required and (self._required[-1] in self._reached or not self._is_required(self._required[-1])):
             self._required.pop()
+
+    def is_in_settled_call(self, entry: JournalEntry) -> bool:
+        """Whether the entry is a nested, handled failure, and all steps that may have called it are settled."""
+        return entry.nested and entry.handled and entry.position < self._first_open
 
     def has_entries_ahead(self, *, is_concurrent: bool) -> bool:
         """Whether an earlier run got further than this run has so far. A step in progress may reach any entry."""

@@ -240,6 +240,11 @@ class Run:
             await self._warn(calls, text)
         return None
 
+    def is_left_behind(self, entry: JournalEntry) -> bool:
+        """Whether the entry is a failure from inside another call, which this run does not make again (J1)."""
+        with self.lock:
+            return self.journal.is_in_settled_call(entry) and not any(one.kind == "spawn" for one in self._running)
+
     def recorded(self, call: Identity) -> None:
         """Notes that the cluster has an entry for the call."""
         with self.lock:

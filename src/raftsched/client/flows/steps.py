@@ -81,7 +81,7 @@ class _Step:
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         """Returns the step's encoded result, or raises its error."""
         while (entry := await self._run.look_up(self._calls, self._identity)) is not None:
-            if self._run.is_strict or not self._is_outdated(entry):
+            if not self._run.is_left_behind(entry) and (self._run.is_strict or not self._is_outdated(entry)):
                 return await self._remembered(entry)
             self._steps.repeats[entry.name] += 1
             self._identity = self._identity._replace(repeat=entry.repeat + 1)
@@ -178,15 +178,16 @@ class _Step:
             run.failures.has_step_snoozed = True
             return
         is_over = run.ending is not None or self._steps.stopped() is not None
-        # If an outer step runs again, its inner steps that failed must run again too.
-        if run.has_journal and not (is_over or self._is_nested):
+        if run.has_journal and not is_over:
             self._operation.has_failed = True
             await self._ask(self._completion(b"", error=stored_error(error)))
             self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)
 
     def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
         self._steps.repeats[self._identity.name] += 1
-        self._run.failures.add_step(error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered)
+        self._run.failures.add_step(
+            error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered, is_inner=self._is_nested
+        )
 
     def _refuse_after_stop(self) -> None:
         if (stop := self._steps.stopped()) is not None:
