@@ -192,6 +192,8 @@ class Execution:
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False
+    # For a child's dead letter: whether bulk replays skip it once its parent has been removed.
+    stays_superseded: bool = False
     family: Family = field(default_factory=Family)
     # A wait under its newest lease had the outcome SUSPEND.
     must_suspend: bool = False
@@ -217,9 +219,7 @@ class Execution:
     @property
     def is_cut_off(self) -> bool:
         """Whether a cancel has reached its job or its tree."""
-        spawns = self.job.parent.family.spawns.values() if self.job.ancestors else ()
-        is_spawn_cancelled = any(spawn.is_cancelled and self.job in spawn.children for spawn in spawns)
-        return self.job.is_cancelled or self.family.is_cancelled or is_spawn_cancelled
+        return self.job.is_cancelled or self.family.is_cancelled or self.job.is_spawn_cancelled
 
     @property
     def refuses_replay(self) -> bool:
@@ -357,6 +357,11 @@ class Job:
     def ancestors(self) -> list[Execution]:
         parent = self.parent
         return [parent, *parent.job.ancestors] if parent and not (parent.is_removed or parent.job.is_gone) else []
+
+    @property
+    def is_spawn_cancelled(self) -> bool:
+        spawns = self.parent.family.spawns.values() if self.ancestors else ()
+        return any(spawn.is_cancelled and self in spawn.children for spawn in spawns)
 
     @property
     def is_needed(self) -> bool:

@@ -140,17 +140,20 @@ class Trees(Journals):
     def is_superseded(self, dead_letter: Execution) -> bool:
         """Whether bulk replays skip it."""
         job = dead_letter.job
+        if not job.ancestors:
+            return dead_letter.stays_superseded
         return job.is_being_handled or (job.is_handled and (job.parent.strict or job.is_needed))
 
     def replay(self, execution: Execution, *, keep_progress: bool, afresh: bool = False) -> bool:
         if execution.is_resolved or not super().replay(execution, keep_progress=keep_progress):
             return False
         fresh, family, job = self.started[-1], execution.family, execution.job
-        if job.is_handled:
+        if job.is_handled and job.is_needed:
             (spawn,) = [one for one in job.parent.family.spawns.values() if job in one.children]
             self.unhandle_spawn(job.parent.family, spawn)
         if job.parent:
             job.parent.family.shown.discard(job)
+            job.parent.family.handled.discard(job)
         if afresh or (family.journal and fresh.payload != execution.payload):
             fresh.family = Family(signals=dict(family.signals))
             self._cancel_family(family)
@@ -171,6 +174,9 @@ class Trees(Journals):
                 self.replay(child.executions[-1], keep_progress=False)
         while sum(map(self._recheck, self.executions())):
             pass
+        for one in self.executions():
+            if one.state == "DEAD_LETTER" and (job := one.job).ancestors:
+                one.stays_superseded = job.is_spawn_cancelled or bool(job.is_handled and job.parent.strict)
         super().propagate_all()
 
     def overdue_waits(self) -> list[Execution]:

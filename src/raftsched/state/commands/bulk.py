@@ -246,7 +246,7 @@ def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) 
         executions=keys.pack_id(execution), keep_progress=action.keep_progress, afresh=action.afresh
     )
     execution_row = context.executions.get(replay.executions)
-    if execution_row and (reason := superseded.reason(context.writer, context.executions, execution_row)):
+    if execution_row and (reason := superseded.reason(context.writer, context.executions, execution, execution_row)):
         raise errors.IllegalTransition(reason)
     apply_replay_dead_letters(context, replay)
 

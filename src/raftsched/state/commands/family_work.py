@@ -19,7 +19,7 @@ from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, trees
+from raftsched.store.executions import families, family_walks, journals, trees
 from raftsched.store.executions.family_walks import Action, Position, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
@@ -27,6 +27,8 @@ from raftsched.store.jobs import job_table
 # The walks' budget in one log entry, and the most children or rows that are handled between two checks of it.
 ROWS = 1_500
 AT_ONCE = 100
+# Finding out whether a dead letter is handled takes about as long as writing this many rows.
+_FLAG_ROWS = 5
 
 # Gets the key and the value of a queue's first item. It removes and handles the item, and may queue it again, or
 # returns False if the item must wait for a later log entry.
@@ -86,7 +88,7 @@ def _visit_children(
     while number <= last:
         spawn = families.get_spawn(writer, walk.subject, number)
         writer.written_rows += 1
-        if at == spawn.total or (walk.action == Action.REPLAY and not spawn.failed):
+        if at == spawn.total or (walk.action != Action.CANCEL and not spawn.failed):
             number, at = number + 1, 0
         elif budget.is_spent or at == spawn.created:
             return number, at
@@ -122,30 +124,50 @@ def _replay(context: ApplyContext, walk: Walk, position: Position, budget: Budge
     return following
 
 
-def _replay_children(context: ApplyContext, jobs: range) -> None:
+def _dead_letters(context: ApplyContext, jobs: range) -> list[tuple[bytes, int]]:
+    """Returns the key and the job of each unresolved dead letter of these children."""
     found = job_table.get_many(context.writer, map(keys.pack_id, jobs))
     newest = [job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
+    return [
+        (key, rows.number_at(row, rows.EXECUTION_JOB))
+        for key, row in context.executions.get_many(newest)
+        if row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER and not is_finished(row)
+    ]
+
+
+def _replay_children(context: ApplyContext, jobs: range) -> None:
     dead_letters = [
         key
-        for key, row in context.executions.get_many(newest)
-        if row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
-        and not is_finished(row)
-        and not trees.journal_that_handled(context.writer, rows.number_at(row, rows.EXECUTION_JOB))
-        and not trees.refuses_replay(
-            context.writer, context.executions, rows.number_at(row, rows.EXECUTION_JOB), keys.unpack_id(key)
-        )
+        for key, job in _dead_letters(context, jobs)
+        if not trees.journal_that_handled(context.writer, job)
+        and not trees.refuses_replay(context.writer, context.executions, job, keys.unpack_id(key))
     ]
     if dead_letters:
         apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=b"".join(dead_letters)))
 
 
-def _remove(context: ApplyContext, walk: Walk, position: Position, _budget: Budget) -> Position | None:
+def _flag_superseded(context: ApplyContext, jobs: range) -> None:
+    """Keeps bulk replays away from the dead letters that the parent has handled or cancelled, for when it is gone."""
+    writer = context.writer
+    children = families.range_of(writer, jobs[0])
+    is_cancelled = children is not None and families.get_spawn(writer, children.family, children.spawn).cancelled
+    for key, job in _dead_letters(context, jobs):
+        writer.written_rows += _FLAG_ROWS
+        if is_cancelled or trees.parent_refuses_replay(writer, context.executions, job, in_bulk=True):
+            writer.put(context.tables.families, families.SUPERSEDED + key, b"")
+
+
+def _remove(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
     """Deletes the family's rows, each before those that it refers to. Its remaining children become ordinary jobs."""
     writer, table, family = context.writer, context.tables.families, families.get(context.writer, walk.subject)
     # Wait for the family's other walks. If some children are not created yet, the family has been cancelled, and its
     # CANCEL walk lasts until they are.
     if family.replaying or family_walks.exists(writer, Action.CANCEL, family.id):
         return position
+    if journal := journals.of_execution(writer, family.execution):
+        if (following := _visit_children(context, walk, position, budget, _flag_superseded)) is not None:
+            return following
+        kept_children.remove_journal(context, journal)
     holders.end_family(context, family.id)
     writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))
     ranges = list(islice(families.ranges(writer, family.id), AT_ONCE))

@@ -152,7 +152,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         parent=parent_of(view, row.job),
         children=counts_of(view, execution),
         journal=summary_of(view, execution),
-        superseded_reason=superseded.reason(view, ExecutionReader(view), execution_row),
+        superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row),
         waiting=waiting_of(view, execution, row),
     )
 

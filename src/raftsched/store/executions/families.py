@@ -15,6 +15,7 @@ A family's id is that of its first execution, and stays the same over replays. T
     WAIT, parent job u64, family u64 -> Wait
     SIGNAL, job u64, family u64 (0: a one-off job's own), hash of the name -> encoding u8, value
     the key of a signal, ARRIVAL -> a number u64 that grows with each signal, from level 5 on
+    SUPERSEDED, execution u64 -> empty: a child's dead letter that bulk replays skip, although its family is removed
     PAGE, Upload.id u64, offset u32 -> time of arrival u64, internal.v1.Command with `create_jobs` and `trace`
 
 Three more kinds are queues of deferred work:
@@ -42,7 +43,7 @@ from raftsched.store.writer import Writer
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
 WALK, ARRIVAL = b"K", b"a"
-JOURNAL_OF, JOURNAL, BY_LEASE = b"H", b"N", b"L"
+JOURNAL_OF, JOURNAL, BY_LEASE, SUPERSEDED = b"H", b"N", b"L", b"D"
 # The queues sort last, so one seek shows whether there is any work.
 TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.

@@ -50,7 +50,9 @@ def before_payload_change(context: ApplyContext, job_row: bytes) -> None:
 def _count_as_unfinished(context: ApplyContext, job: int) -> None:
     writer = context.writer
     if siblings := families.range_of(writer, job):
-        if journal := trees.journal_that_handled(writer, job):
+        # A parent that has ended cannot get the failures anew, so those of the siblings stay handled.
+        is_open = trees.is_open(context.executions, families.get(writer, siblings.family))
+        if is_open and (journal := trees.journal_that_handled(writer, job)):
             unhandle_spawn(context, journal, families.get_spawn(writer, siblings.family, siblings.spawn))
         families.count_replay(writer, siblings, job)
 

@@ -6,6 +6,7 @@ A child that expires too early becomes a waiter in the expiry index, until `rele
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.store import keys
@@ -35,14 +36,22 @@ def release(context: ApplyContext, family: Family) -> None:
 
 def on_executions_removed(context: ApplyContext, execution_keys: Sequence[bytes]) -> None:
     """Starts to remove the journals and families of these executions, unless a replay has taken them over."""
-    writer, table, executions = context.writer, context.tables.families, [*map(keys.unpack_id, execution_keys)]
+    writer, executions = context.writer, [*map(keys.unpack_id, execution_keys)]
+    found = {one: family for one, family in families.among_executions(writer, executions) if family.execution == one}
     for journal in journals.among(writer, executions):
-        writer.delete(table, families.key_of(families.JOURNAL_OF, journal.execution))
-        if journal.lease_key:
-            writer.delete(table, journal.lease_key)
-        if not journal.is_replayed:
-            writer.put(table, families.key_of(families.TO_FORGET, journal.id), b"")
-    for execution, family in families.among_executions(writer, executions):
-        if family.execution == execution:
-            release(context, family)
-            family_walks.begin(context.writer, context.index, Walk(Action.REMOVE, family.id))
+        # A family's walk still needs the journal, to tell which failures of the children were handled.
+        if journal.execution not in found:
+            remove_journal(context, journal)
+    for family in found.values():
+        release(context, family)
+        family_walks.begin(writer, context.index, Walk(Action.REMOVE, family.id))
+
+
+def remove_journal(context: ApplyContext, journal: StoredJournal) -> None:
+    """Its entries are deleted later, unless a replay has taken them over."""
+    writer, table = context.writer, context.tables.families
+    writer.delete(table, families.key_of(families.JOURNAL_OF, journal.execution))
+    if journal.lease_key:
+        writer.delete(table, journal.lease_key)
+    if not journal.is_replayed:
+        writer.put(table, families.key_of(families.TO_FORGET, journal.id), b"")

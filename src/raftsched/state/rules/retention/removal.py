@@ -51,7 +51,8 @@ def remove_executions(
     movable_payloads.delete_of_executions(context.writer, execution_keys)
     if context.writer.has_rows(tables.families):
         kept_children.on_executions_removed(context, execution_keys)
-        _remove_prefixed(context, tables.families, [families.BY_EXECUTION + key for key in execution_keys])
+        for kind in (families.BY_EXECUTION, families.SUPERSEDED):
+            _remove_prefixed(context, tables.families, [kind + key for key in execution_keys])
     shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)
     rewind = context.rewind

@@ -9,10 +9,13 @@ from raftsched.model import levels
 from raftsched.model.errors import IllegalTransition, InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import family_work
 from raftsched.state.queries.children import counts_of
+from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.journal import list_entries
 from raftsched.state.results import Done, JobChanged, JournalAmended, KeyClaimed, Rejected, Replayed, WaitChecked
 from raftsched.store import keys
+from raftsched.store.executions import families
 from raftsched.v1 import child_pb2
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND, WAIT_OUTCOME_TIMED_OUT
 from tests.unit.state.support import remains
@@ -277,6 +280,54 @@ def test_a_child_is_not_replayed_while_its_strict_parent_may_begin_a_fallback(no
     node.refused(IllegalTransition, replay)
     flow.die()
     node.want(Replayed, replay)
+
+
+def are_superseded(node: Node, dead_letters: list[int]) -> set[bool]:
+    return {bool(get_execution(node.machine.view(), one).superseded_reason) for one in dead_letters}
+
+
+@pytest.mark.parametrize("removal", ["evict", "expire", "delete"])
+@pytest.mark.parametrize(("strict", "cancels"), [(True, False), (False, True), (False, False)])
+def test_a_handled_child_stays_superseded_without_its_parent(
+    node: Node, monkeypatch: pytest.MonkeyPatch, removal: str, strict: bool, cancels: bool
+) -> None:
+    flow = Flow(node)
+    flow.spawn(3)
+    flow.run_children(3, fail=True)
+    flow.check(through_spawn=1, strict=strict)
+    if cancels:
+        node.do(command_pb2.CancelChildren(execution=flow.id, token=flow.token, spawn=1))
+    flow.finish()
+    dead_letters = [child.execution_id for child in flow.children()]
+    monkeypatch.setattr(family_work, "AT_ONCE", 1)
+    monkeypatch.setattr(family_work, "ROWS", 5)
+    node.advance(1_000)
+    if removal == "expire":
+        node.reclaim_all(age_ms=1_000)
+    elif removal == "evict":
+        node.do(command_pb2.Evict(limit=10, executions=10, value_bytes=1 << 20, min_age_ms=1))
+    else:
+        node.do(command_pb2.DeleteJob(job=flow.job))
+    assert get_execution(node.machine.view(), flow.id) is None
+    for _ in range(10):
+        node.tick()
+    assert families.find(node.machine.view(), flow.id) is None
+    assert are_superseded(node, dead_letters) == {strict or cancels}
+    node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(dead_letters[0])))
+    assert remains.check(node.machine, deletes=False) == {}
+
+
+def test_the_replay_of_one_child_of_an_ended_parent_leaves_its_siblings_handled(node: Node) -> None:
+    flow = Flow(node)
+    flow.spawn(2)
+    flow.run_children(2, fail=True)
+    flow.check(through_spawn=1, strict=True)
+    flow.finish()
+    first, second = (child.execution_id for child in flow.children())
+    node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(first)))
+    flow.run_children(1, fail=True)
+    assert are_superseded(node, [second]) == {True}
+    assert are_superseded(node, [flow.children()[0].execution_id]) == {False}
 
 
 def test_only_a_small_spawn_has_its_results_in_the_journal(node: Node) -> None:
