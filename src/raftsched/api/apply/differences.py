@@ -22,6 +22,8 @@ from raftsched.v1.apply_pb2 import FieldDifference
 _VALUE_MAX_LENGTH = 120
 # A truncated value keeps this many characters before the first character that differs.
 _CONTEXT_LENGTH = 20
+# Long values are compared this many characters at a time, because a payload can have millions.
+_BLOCK_LENGTH = 4_096
 
 
 def between(before: Mapping[str, str], after: Mapping[str, str], prefix: str = "") -> list[FieldDifference]:
@@ -49,11 +51,23 @@ def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[Fie
 
 def difference(field: str, before: str, after: str) -> FieldDifference:
     if max(len(before), len(after)) > _VALUE_MAX_LENGTH:
-        shared = sum(takewhile(bool, map(operator.eq, before, after)))
-        start = max(0, shared - _CONTEXT_LENGTH)
+        start = max(0, _common_prefix_length(before, after) - _CONTEXT_LENGTH)
         end = start + _VALUE_MAX_LENGTH
         before, after = ("…" * bool(start) + text[start:end] + "…" * (len(text) > end) for text in (before, after))
-    return FieldDifference(field=field, before=before, after=after)
+    return FieldDifference(field=field, before=_printable(before), after=_printable(after))
+
+
+def _common_prefix_length(before: str, after: str) -> int:
+    for start in range(0, len(before), _BLOCK_LENGTH):
+        old, new = before[start : start + _BLOCK_LENGTH], after[start : start + _BLOCK_LENGTH]
+        if old != new:
+            return start + sum(takewhile(bool, map(operator.eq, old, new)))
+    return len(before)
+
+
+def _printable(text: str) -> str:
+    """Writes the bytes that are not UTF-8 as escapes. That is slow, so `_text` leaves it until after the truncation."""
+    return text.encode(errors="surrogateescape").decode(errors="backslashreplace")
 
 
 def texts(message: Message, prefix: str = "", without: Container[str] = ()) -> Iterator[tuple[str, str]]:
@@ -80,7 +94,7 @@ def _text(field: FieldDescriptor, value: Any) -> str:
     if isinstance(value, Message):
         return ":".join(text for _, text in texts(value))
     if isinstance(value, bytes):
-        return value.decode(errors="backslashreplace")
+        return value.decode(errors="surrogateescape")
     if field.enum_type is not None:
         names = field.enum_type.values_by_number
         return str(names[value].name.removeprefix(names[0].name.removesuffix("UNSPECIFIED")).lower())

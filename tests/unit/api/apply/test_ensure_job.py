@@ -64,6 +64,21 @@ async def test_only_a_schedule_change_moves_the_next_tick(api: Api, sdk: Client,
     )
 
 
+@pytest.mark.parametrize("shared", [20, 21, 4_095, 4_096, 4_097, 200_000])
+async def test_a_changed_payload_is_shown_around_its_first_difference(sdk: Client, shared: int) -> None:
+    start = "é".encode() * (shared - 1) + b"\xff"
+    await sdk.ensure_job(replace(NIGHTLY, payload=start + b"a" * 200))
+    updated = await sdk.ensure_job(replace(NIGHTLY, payload=start))
+    context = "…" * (shared > 20) + "é" * 19 + r"\xff"
+    assert differences(updated) == {"payload": (context + "a" * 100 + "…", context)}
+
+
+async def test_a_byte_differs_from_the_text_of_its_escape(sdk: Client) -> None:
+    await sdk.ensure_job(replace(NIGHTLY, payload=b"\xff"))
+    updated = await sdk.ensure_job(replace(NIGHTLY, payload=rb"\xff"))
+    assert (updated.outcome, updated.job.payload) == ("UPDATED", rb"\xff")
+
+
 @pytest.mark.parametrize(
     ("old", "new", "next_s"),
     [
