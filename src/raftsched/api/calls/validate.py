@@ -26,6 +26,8 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]")
 _WILDCARDS = frozenset({"0.0.0.0", "[::]"})
 _PORT_MAX = 65_535
 STORE_ELSEWHERE = "store the data elsewhere, and send its location"
+# A workflow is created by one request, so splitting it is not always possible.
+SEND_LESS = f"split the batch or the workflow, or {STORE_ELSEWHERE}"
 # The control characters (C0, DEL and C1) and the Unicode line separators. They would break logs, terminals and tables.
 _CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 

@@ -301,8 +301,7 @@ class CommandBuilder:
         self._payload_bytes += sum(map(len, payloads))
         if self._payload_bytes > limits.BATCH_MAX_BYTES:
             raise InvalidField(
-                f"this job takes the batch's payloads past {limits.BATCH_MAX_BYTES:,} bytes; send the batch in "
-                "several parts",
+                f"this job takes the request's payloads past {limits.BATCH_MAX_BYTES:,} bytes; {validate.SEND_LESS}",
                 field="payload",
                 limit=str(limits.BATCH_MAX_BYTES),
             )

@@ -10,6 +10,7 @@ from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
+from raftsched.api.calls.validate import SEND_LESS
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
@@ -66,7 +67,7 @@ def convert_request(
     if command.ByteSize() > COMMAND_MAX_BYTES:
         raise InvalidField(
             f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are "
-            "allowed: send it in several parts.",
+            f"allowed: {SEND_LESS}.",
             field="jobs" if batch else "job",
             limit=str(COMMAND_MAX_BYTES),
         )

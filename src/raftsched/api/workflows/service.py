@@ -11,6 +11,7 @@ from collections.abc import Callable
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import SEND_LESS
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES, creation_command
@@ -62,7 +63,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         if command.ByteSize() > COMMAND_MAX_BYTES:
             raise InvalidField(
                 f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} "
-                "are allowed.",
+                f"are allowed: {SEND_LESS}.",
                 field="nodes",
                 limit=str(COMMAND_MAX_BYTES),
             )

@@ -24,6 +24,7 @@ from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import (
     CHANNEL_OPTIONS,
     NO_RESPONSE_HEADERS,
+    checked_size,
     enforce_timeout,
     incomplete_response,
     translate_proxy_error,
@@ -261,7 +262,7 @@ class ChannelPool(NodePool):
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float, **options: Any
     ) -> Response:
-        if not hasattr(request, "ByteSize") or (size_bytes := request.ByteSize()) <= _LARGE_BYTES:
+        if (size_bytes := checked_size(request)) <= _LARGE_BYTES:
             return await super().call(method, request, timeout_s=timeout_s, **options)
         now_s, slots = asyncio.get_running_loop().time, self._large_slots.get()
         deadline_s = now_s() + timeout_s

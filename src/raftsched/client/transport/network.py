@@ -6,7 +6,7 @@ from typing import Any
 
 from google.rpc import code_pb2
 
-from raftsched.client.errors import DeadlineExceeded, RaftschedError, Unavailable
+from raftsched.client.errors import DeadlineExceeded, InvalidField, RaftschedError, Unavailable
 from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.stubs import Response
 
@@ -54,6 +54,18 @@ NO_RESPONSE_HEADERS = "Deadline Exceeded before the response headers"
 _NEVER_SENT = ("failed to connect", "errors resolving", "DNS resolution failed")
 _CUT_OFF = ("RST_STREAM", "Stream removed", "header with status: 200", "header with status: 5")
 _TOO_LARGE = "status: 413"
+
+
+def checked_size(request: object) -> int:
+    """Returns a request's size in bytes, or 0 if it is no message. Raises InvalidField if no node would read it."""
+    size_bytes: int = request.ByteSize() if hasattr(request, "ByteSize") else 0
+    if size_bytes > MAX_MESSAGE_BYTES:
+        raise InvalidField(
+            f"The request has {size_bytes:,} bytes; at most {MAX_MESSAGE_BYTES:,} can be sent: split it, or store the"
+            " data elsewhere, and send its location.",
+            metadata={"limit": str(MAX_MESSAGE_BYTES)},
+        )
+    return size_bytes
 
 
 def was_never_sent(error: RaftschedError) -> bool:

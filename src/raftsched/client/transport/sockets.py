@@ -22,7 +22,7 @@ from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
-from raftsched.client.transport.network import incomplete_response
+from raftsched.client.transport.network import checked_size, incomplete_response
 from raftsched.client.transport.resolver import Resolver
 from raftsched.client.transport.slots import Slots
 from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
@@ -229,8 +229,7 @@ class _Stream:
 
 def _transfer_s(request: object) -> float:
     """Returns the extra time for a request, rounded down to tenths of a second."""
-    size_bytes: int = request.ByteSize() if hasattr(request, "ByteSize") else 0
-    return size_bytes // (_SLOWEST_BYTES_PER_S // 10) / 10
+    return checked_size(request) // (_SLOWEST_BYTES_PER_S // 10) / 10
 
 
 def _parsed(response: bytes, kind: type[Parsed]) -> Parsed:

@@ -275,6 +275,7 @@ def test_a_batch_of_too_many_bytes_names_the_job_that_is_one_too_many() -> None:
     with pytest.raises(InvalidField) as caught:
         create(*[big] * fit, job(payload=b"x"))
     assert caught.value.field == f"jobs[{fit}].payload"
+    assert "split the batch or the workflow, or store the data elsewhere" in str(caught.value)
 
 
 @pytest.mark.parametrize(

@@ -8,11 +8,11 @@ import pytest
 
 from raftsched.api.server import MIN_PING_INTERVAL_MS
 from raftsched.cli.cluster.node_stubs import cluster_stub
-from raftsched.client import Client, RaftschedError, Unavailable
-from raftsched.client.transport import channels, failover
-from raftsched.client.transport.network import CHANNEL_OPTIONS
+from raftsched.client import Client, InvalidField, RaftschedError, Unavailable
+from raftsched.client.transport import channels, failover, sockets
+from raftsched.client.transport.network import CHANNEL_OPTIONS, MAX_MESSAGE_BYTES
 from raftsched.client.transport.target import Target
-from raftsched.v1 import cluster_pb2
+from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_jobs import JobsNode, hang
 from tests.waiting import DEADLINE_S, eventually
@@ -34,6 +34,17 @@ async def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.Monkey
             await client.status()
         with cluster_stub(node.address, None) as stub:
             await asyncio.to_thread(stub.GetStatus, cluster_pb2.GetStatusRequest())
+        assert proxy.connections == 0
+
+
+@pytest.mark.parametrize("kind", [channels.ChannelPool, sockets.SocketPool])
+async def test_a_request_that_no_node_would_read_is_refused_before_it_is_sent(kind: type[failover.NodePool]) -> None:
+    request = job_pb2.CreateJobRequest(job=job_pb2.Job(payload=bytes(MAX_MESSAGE_BYTES)))
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy:
+        pool = kind(Target([proxy.address]))
+        with pytest.raises(InvalidField, match="at most 67,108,864 can be sent: split it"):
+            await pool.call(lambda stubs: stubs.jobs.CreateJob, request, timeout_s=DEADLINE_S)
+        await pool.close()
         assert proxy.connections == 0
 
 
