@@ -2,14 +2,19 @@
 
 import os
 
+import pytest
+
 from raftsched.dispatch.eviction_loop import UNMET_AFTER_S, EvictionLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.state.results import Acknowledged, Evicted, JobsCreated
+from raftsched.state.rules.retention import recoveries
 from raftsched.store import keys
-from raftsched.v1 import job_pb2
+from raftsched.v1 import alert_pb2, job_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support import backfills
+from tests.unit.state.support.alerts import evaluate_alerts, fail_all, put_rule
 from tests.unit.state.support.graphs import Graph
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, ack_command, create_command
 from tests.unit.state.support.parents import Parent
@@ -70,6 +75,55 @@ def test_a_recurring_job_keeps_its_failures_and_its_latest_run(node: Node) -> No
     assert survivors(node) == [3, 6]
     node.reclaim_all(age_ms=1)
     assert [node.table(name) for name in ("executions", "jobs", "extras", "expiry")] == [[]] * 4
+
+
+def test_an_old_failure_raises_no_alert_during_a_later_run(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(recoveries, "_MAX_ROWS", 1)
+    session = node.open_session(ttl_ms=LONG_MS)
+    node.create(ticks_ms=TICKS)
+    node.advance(MINUTE_MS)
+    fail_all(node, session)
+    run_minutes(node, session, 3)
+    node.advance(MINUTE_MS)
+    node.fire()
+    leased = node.lease(session)
+    left = survivors(node)
+    node.do(put_rule(alert_pb2.ALERT_KIND_SILENT, threshold_ms=2 * MINUTE_MS))
+    assert evaluate_alerts(node) == []
+    assert left == [1, 4, 5]
+    node.ack(leased.token, [5])
+    survivors(node)
+    assert survivors(node) == [1, 5]
+
+
+def test_a_replay_stays_with_its_dead_letter(node: Node) -> None:
+    session = node.open_session(ttl_ms=LONG_MS)
+    node.create(ticks_ms=TICKS)
+    node.advance(MINUTE_MS)
+    fail_all(node, session)
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(1)))
+    succeed_all(node, session)
+    run_minutes(node, session, 2)
+    assert survivors(node) == [1, 2, 4]
+    node.reclaim_all(age_ms=1)
+    assert kept(node) == []
+
+
+def test_a_backfill_stays_only_for_a_skipped_tick(node: Node) -> None:
+    session = node.open_session(ttl_ms=LONG_MS)
+    (job,) = node.create(ticks_ms=TICKS, overlap=job_pb2.OVERLAP_POLICY_SKIP)
+    for _ in range(2):
+        node.advance(MINUTE_MS)
+        node.fire()
+    succeed_all(node, session)
+    assert len(node.skipped(job)) == 1
+    node.do(backfills.create(node, job, [*backfills.earlier(1), TICKS[1]]))
+    for _ in range(5):
+        node.advance(backfills.SECOND_MS)
+        node.tick()
+        succeed_all(node, session)
+    run_minutes(node, session, 1)
+    assert survivors(node) == [3, 4]
 
 
 def test_a_result_stays_for_its_downstreams(node: Node) -> None:

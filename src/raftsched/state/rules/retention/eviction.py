@@ -3,6 +3,7 @@
 Whatever keeps an expired execution also keeps it here (expired_executions.py). In addition, a success stays for a
 minimum age, so that its caller can fetch the result, and while it is the latest run of a job that may run again.
 The steps of a one-off workflow count that age from the end of the last one (open_workflows.py).
+A success also stays while it shows that its job has recovered (recoveries.py).
 """
 
 import numpy as np
@@ -16,6 +17,7 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.retention.ages import corrected_ms, end_ms, is_closed
 from raftsched.state.rules.retention.open_workflows import OpenWorkflows
 from raftsched.state.rules.retention.ordered_removal import OrderedRemoval
+from raftsched.state.rules.retention.recoveries import Recoveries
 from raftsched.store import arrays, keys, rows
 from raftsched.store.records.expiry_rows import Awaited
 
@@ -49,12 +51,13 @@ class Eviction:
         found = dict(context.executions.records(arrays.ints(ids)).items()) if ids else {}
         removal, readers = OrderedRemoval(context, found.values()), ResultReaders(context, 2 * self._limit)
         keepers, is_young = kept_children.keepers(context, sorted(removal.job_ids)), False
+        recoveries = Recoveries(context)
         for execution_key, execution_row in found.items():
             fired_ms = corrected_ms(context, execution_key, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS))
             is_young = fired_ms > self._old_until_ms
-            stops = is_young or self._is_satisfied
+            stops = is_young or self._is_satisfied or recoveries.is_spent
             if not stops and rows.number_at(execution_row, rows.EXECUTION_JOB) not in keepers:
-                self._examine(removal, readers, execution_key, execution_row)
+                self._examine(removal, readers, recoveries, execution_key, execution_row)
             if stops or readers.is_spent:
                 following = keys.unpack_id(execution_key)
                 break
@@ -77,7 +80,12 @@ class Eviction:
         return found, start
 
     def _examine(
-        self, removal: OrderedRemoval, readers: ResultReaders, execution_key: bytes, execution_row: bytes
+        self,
+        removal: OrderedRemoval,
+        readers: ResultReaders,
+        recoveries: Recoveries,
+        execution_key: bytes,
+        execution_row: bytes,
     ) -> None:
         context, job = self._context, rows.number_at(execution_row, rows.EXECUTION_JOB)
         job_row = removal.jobs.get(execution_row[rows.EXECUTION_JOB])
@@ -91,6 +99,7 @@ class Eviction:
         if (
             execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED
             and end_ms(context, execution_key, execution_row) <= self._old_until_ms
+            and (is_newest or not recoveries.need(execution_key, execution_row, job_row))
             and not readers.need(execution_key, execution_row)
         ):
             self._count(execution_key, execution_row, job_row if is_newest else b"")
