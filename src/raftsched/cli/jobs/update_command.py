@@ -123,6 +123,8 @@ def update(
         return
     click.echo(f"job {after.id} is {'unchanged' if after.etag == before.etag else 'changed'}", nl=False)
     click.echo(f", next run {local_time(after.next_run_time)}" if after.next_run_time else "")
+    if after.omitted_payload_bytes:
+        after = dataclasses.replace(after, payload=changes.get("payload", before.payload), omitted_payload_bytes=0)
     old = dict(job_facts(before))
     for name, value in job_facts(after):
         if name not in _NO_SETTINGS and value != old.get(name):

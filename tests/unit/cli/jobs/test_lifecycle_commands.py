@@ -127,3 +127,10 @@ def test_an_update_keeps_the_rest_of_the_schedule_and_prints_the_changes(cli: Co
     changes("--cron", "@every 1h")
     assert [line.split(":")[0] for line in changes("--end", "2090-01-01T00:00", "--tz", "Asia/Tokyo")] == ["  end"]
     assert cli.failure("job", "update", number, "--tz", "Asia/Tokyo")[0] == 2
+
+
+def test_an_update_reports_a_large_payload_only_if_it_has_changed(cli: CommandLine) -> None:
+    job = cli.document("job", "create", "x", "--run-at", "in 1h", "--payload", "a" * 300_000)
+    update = ("job", "update", str(job["id"]))
+    assert cli.text(*update, "--priority", "7").splitlines()[1:] == ["  priority: 0 -> 7"]
+    assert cli.text(*update, "--payload", "b" * 300_000).splitlines()[1].endswith("a -> " + "b" * 300_000)
