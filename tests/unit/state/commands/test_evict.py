@@ -151,6 +151,19 @@ def test_the_steps_of_a_workflow_stay_until_the_last_has_the_minimum_age(node: N
     assert survivors(node) == []
 
 
+def test_the_steps_of_a_failed_workflow_stay_for_the_replay(node: Node) -> None:
+    world = Graph(node)
+    root, side, failing = world.create([[], [0], [0]], names=["root", "side", "failing"])
+    steps = [world.finish(root), world.finish(side), world.finish(failing, fail=True)]
+    world.drain()
+    assert survivors(node) == sorted(steps)
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(steps[-1])))
+    replay = world.finish(failing)
+    assert survivors(node, after_ms=0) == sorted([*steps, replay])
+    survivors(node)
+    assert survivors(node) == [steps[-1], replay]
+
+
 def test_children_stay_for_their_parent(node: Node) -> None:
     parent = Parent(node)
     parent.spawn(3)

@@ -5,9 +5,9 @@ A run's state is derived from its steps, so a workflow that has lost one would e
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies.workflows import workflow_of
-from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention.ages import end_ms, is_closed
 from raftsched.store import keys, rows
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
 
 # Once this many steps are read, further workflows count as open. Evict revisits their steps later.
@@ -15,7 +15,10 @@ _MAX_STEPS = 5_000
 
 
 class OpenWorkflows:
-    """A workflow is *open* while it has all its steps, and one of them had not ended by `old_until_ms`."""
+    """A workflow is *open* while it has all its steps, and one of them had not ended by `old_until_ms`.
+
+    An unresolved dead letter has not ended, because its replay reopens the run.
+    """
 
     def __init__(self, context: ApplyContext, old_until_ms: int) -> None:
         self._context, self._old_until_ms = context, old_until_ms
@@ -46,6 +49,5 @@ class OpenWorkflows:
         execution_key = job_row[rows.JOB_LAST_EXECUTION]
         execution_row = self._context.executions.get(execution_key)
         return execution_row is None or (
-            execution_row[rows.EXECUTION_STATUS] in IS_TERMINAL
-            and end_ms(self._context, execution_key, execution_row) <= self._old_until_ms
+            is_finished(execution_row) and end_ms(self._context, execution_key, execution_row) <= self._old_until_ms
         )
