@@ -20,13 +20,18 @@ const jsonNull = "null"
 // runs then get the error as a [*StepError]. A strict handler gets that form in the first run too.
 //
 // Each step of a handler needs its own name. Spawns and waits are refused during a step. No step begins after a stop,
-// or while the worker drains. RunStep then ends the run, as it does if the step's outcome cannot be stored: further
-// calls return the same error, and the worker reports it whatever the handler returns.
+// while the worker drains, or inside a strict handler's step or spawn. RunStep then ends the run, as it does if the
+// step's outcome cannot be stored: further calls return the same error, and the worker reports it whatever the handler
+// returns.
 func RunStep[T any](ctx context.Context, e *Execution, name string, work func() (T, error)) (result T, err error) {
 	if err := checkEntryName(name); err != nil {
 		return result, err
 	}
 	err = e.inFlow(callID{entryType: stepEntry, name: name}, func(c *call) error {
+		if c.nested && e.strict {
+			return c.end(Permanent(fmt.Errorf("a strict handler cannot call the step %q inside another step or a spawn, "+
+				"because a later run could skip it unnoticed: call it from the handler itself", name)))
+		}
 		stored, err := c.step(ctx, func() (any, error) {
 			value, err := work()
 			// Behind a pointer, a string or a []byte is JSON too.

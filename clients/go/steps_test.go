@@ -116,7 +116,7 @@ func TestAStopIsNoFailureOfAStepAndBeginsNoOther(t *testing.T) {
 
 func TestADrainFinishesTheStepsInProgressAndThoseInsideThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, proceed, ended := &deployments{isStrict: true}, make(chan struct{}), make(chan error, 2)
+		d, proceed, ended := &deployments{}, make(chan struct{}), make(chan error, 2)
 		d.attempt(t.Context(), func() error {
 			d.step("first", func() error {
 				d.Drain()

@@ -58,6 +58,10 @@ def together(*names: str) -> Action:
     return block("parallel", *map(step, names))
 
 
+def outer(action: Action) -> Action:
+    return step("outer") | {"body": [action]}
+
+
 def held(*questions: str) -> dict[str, list[asyncio.Future[str]]]:
     return {question: [asyncio.Future()] for question in questions}
 
@@ -360,28 +364,21 @@ async def test_old_code_adds_nothing_after_a_patch(
 @rule("J6", "J8")
 async def test_a_patch_applies_after_the_nested_calls_that_a_run_skips(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter):
-        for inner in (step("inner"), block("patch", name="inner")):
-            flow = await world.start("strict", step("outer") | {"body": [inner]}, ask("oops"), PATCH, oops=["down"])
-            assert await flow.notes() == ["outer", "oops", "new"]
+        for handler, inner in (("plain", step("inner")), ("strict", block("patch", name="inner"))):
+            flow = await world.start(handler, outer(inner), ask("oops"), PATCH, oops=["down"])
+            assert (await flow.notes(), await warning_of(flow)) == (["outer", "oops", "new"], "")
 
         # A step that runs again does not skip them.
-        flow = await world.start("strict", step("outer") | {"body": [step("old")]}, outer=["broken"])
+        flow = await world.start("plain", outer(step("old")), outer=["broken"])
         await flow.dead_letter()
-        flow.script = [step("outer") | {"body": [PATCH]}]
+        flow.script = [outer(PATCH)]
         await flow.replay()
         assert (await flow.notes(), flow.asked) == (["outer"], ["old", "outer", "outer"])
+        assert not await warning_of(flow)
 
 
 @rule("J1", "J3", "J10")
 async def test_a_step_that_runs_again_keeps_the_path_of_its_inner_steps(world: World, interpreter: list[str]) -> None:
-    async def asked(handler: str, action: Action, first_answer: str) -> str:
-        flow = await world.start(handler, action, card=[first_answer], outer=["down"])
-        await flow.notes()
-        return " ".join(flow.asked)
-
-    def outer(action: Action) -> Action:
-        return step("outer") | {"body": [action]}
-
     one_try = block("try", outer(step("card")), otherwise=[step("invoice")])
     async with world.worker(interpreter):
         for action, first_answer, expected in (
@@ -389,5 +386,20 @@ async def test_a_step_that_runs_again_keeps_the_path_of_its_inner_steps(world: W
             (one_try | {"otherwise": [one_try]}, "declined", "card card outer outer"),
             (outer(block("undo", step("card"), otherwise=[step("log")])), "down", "card log card outer outer"),
         ):
-            found = await asyncio.gather(*(asked(one, action, first_answer) for one in ("strict", "plain")))
-            assert found == [expected] * 2, action
+            flow = await world.start("plain", action, card=[first_answer], outer=["down"])
+            assert (await warning_of(flow), " ".join(flow.asked)) == ("", expected), action
+
+
+@rule("J6")
+async def test_a_strict_handler_cannot_nest_steps(world: World, interpreter: list[str]) -> None:
+    # The retry would charge the card, and skip the refund that has taken effect.
+    pay = block("undo", step("card"), otherwise=[step("refund")])
+    async with world.worker(interpreter):
+        for action in (outer(pay), block("try", outer(pay), any=True, otherwise=[step("fallback")])):
+            flow = await world.start("strict", action, card=["down"])
+            letter = await flow.dead_letter()
+            assert (letter.attempt, flow.asked, await flow.journal()) == (1, [], ["outer PENDING"])
+            assert re.search("card.* inside another step", letter.error)
+            flow.script = [step("card")]
+            await flow.replay()
+            assert await flow.notes() == ["card"]

@@ -219,7 +219,8 @@ export class Execution {
    *
    * The result passes through JSON, even in the first run. For a Date or a Uint8Array, pass a decoder that restores it.
    * A strict handler gets an error as StepFailed, unless the option `errors` lists its class.
-   * Each step of a handler needs its own name. Spawns and waits are refused during a step.
+   * Each step of a handler needs its own name. Spawns and waits are refused during a step, and in a strict handler so
+   * is a step inside a step.
    */
   async step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T> = {}): Promise<T> {
     checkType("work", work, "a function");

@@ -210,20 +210,14 @@ test("every run blames the dead letter, and not the sibling that the handler has
   assert.deepEqual(blamed, [1, 1, 1, 1]);
 });
 
-test("a failed step of Promise.all is retried, although another has begun since", async () => {
+test("a failed concurrent step is retried, although another has begun since", async () => {
   const effects = [];
   const { outcome } = await runFlow(true, (execution) => {
     const card = execution.step("card", () => effects.push("card") > 1 || Promise.reject(new RetryAfter(1)));
-    const inner = () => execution.step("inner", () => effects.push("inner"));
-    return Promise.all([card, execution.step("outer", () => card.catch(inner))]);
+    const other = execution.step("other", () => card.catch(String));
+    return other.then(() => execution.step("next", () => effects.push("next"))).then(() => card);
   });
-  assert.deepEqual(
-    [outcome, effects],
-    [
-      [true, 2],
-      ["card", "inner", "card"],
-    ],
-  );
+  assert.deepEqual([outcome, effects], [true, ["card", "next", "card"]]);
 });
 
 test("handlers begin although the application has replaced its clock", async (context) => {

@@ -256,11 +256,11 @@ test("a failure in Promise.all is retried, and the other steps are not", async (
     Promise.all([
       x.step("card", charge),
       x
-        .step("outer", () => nextTurn().then(() => x.step("inner", () => effects.push("inner"))))
+        .step("other", () => nextTurn().then(() => effects.push("other")))
         .then(() => x.step("next", () => effects.push("next"))),
     ]);
   await assert.rejects(run(all(decline)), StepFailed);
-  assert.deepEqual(effects, ["inner"]);
+  assert.deepEqual(effects, ["other"]);
   assert.deepEqual(await run(all(() => "charged")), ["charged", 2]);
 });
 

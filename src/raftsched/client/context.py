@@ -300,7 +300,8 @@ class Context:
         error without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.
 
         The function runs again after any other error, or if the worker dies before the result is stored. It must not
-        spawn or wait. No step begins after a cancel, and a draining worker leaves a new step to another worker.
+        spawn or wait, nor call a step if the handler is strict. No step begins after a cancel, and a draining worker
+        leaves a new step to another worker.
         """
         calls = BlockingCalls(self._calls)
         return cast(R, calls.wait(self._family().steps.call(calls, name, partial(function, *args, **kwargs))))

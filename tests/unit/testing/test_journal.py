@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -107,9 +107,26 @@ def test_an_inner_step_fails_only_for_this_run(flow: Flow) -> None:
         ctx.wait(signal="go")
 
     flow.down = {"a"}
-    assert flow.start(parent).state == "DEAD_LETTER"
+    assert flow.start(parent, strict=False).state == "DEAD_LETTER"
     flow.replay()
     assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["b", "a"])
+
+
+@pytest.mark.parametrize("outer", ["step", "spawn"])
+def test_a_strict_handler_cannot_nest_steps(flow: Flow, outer: str) -> None:
+    def jobs(ctx: Context) -> Iterator[JobSpec]:
+        ctx.step("inner", flow.act, "inner")
+        yield ENDLESS
+
+    def parent(ctx: Context) -> None:
+        if outer == "step":
+            ctx.step("outer", lambda: len(list(jobs(ctx))))
+        else:
+            ctx.spawn(jobs(ctx))
+
+    letter = flow.start(parent)
+    assert (letter.state, letter.attempt, flow.effects) == ("DEAD_LETTER", 1, [])
+    assert "'inner' inside another step or a spawn" in letter.error
 
 
 def test_later_runs_may_skip_the_steps_in_the_list_of_a_spawn(flow: Flow) -> None:
@@ -117,7 +134,8 @@ def test_later_runs_may_skip_the_steps_in_the_list_of_a_spawn(flow: Flow) -> Non
         await ctx.spawn_async(flow.task.prepare(await ctx.step_async(name, str, name)) for name in "a")
         await ctx.wait_async()
 
-    assert (flow.start(parent).state, flow.effects) == ("SUCCEEDED", ["a"])
+    ended = flow.start(parent, strict=False)
+    assert (ended.state, ended.journal.warning, flow.effects) == ("SUCCEEDED", "", ["a"])
 
 
 def test_a_mismatch_cannot_be_caught_and_reaches_the_test(flow: Flow) -> None:
@@ -309,7 +327,7 @@ def test_a_draining_worker_finishes_its_steps_and_begins_no_other(flow: Flow) ->
         flow.act("run")
         await asyncio.gather(ctx.step_async("first", first), second())
 
-    assert flow.start(parent).attempts[0].error_class == "raftsched.Shutdown"
+    assert flow.start(parent, strict=False).attempts[0].error_class == "raftsched.Shutdown"
     assert flow.effects == ["run", "inner", "run", "second"]
 
 
@@ -379,8 +397,9 @@ def test_a_failure_in_gather_lets_the_other_steps_finish_and_begins_no_more(flow
         async def slow() -> None:
             flow.act("slow")
             await ended.wait()
-            for name in "abc":
-                await ctx.step_async(name, int)
+            # These round trips outlast the handler.
+            for name in "abcdef":
+                await ctx.patched_async(name)
 
         async def branch() -> None:
             await ctx.step_async("slow", slow)

@@ -1,4 +1,4 @@
-/** Runs the steps of one run, or answers them from the journal, by rules J3 to J5. */
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6. */
 
 import { isUint8Array } from "node:util/types";
 import { isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
@@ -58,6 +58,11 @@ export class Steps {
     checkName("step", name);
     run.admit(mayBeInner);
     const nested = isWithin(this) || isWithin(run);
+    if (nested && run.settings.strict) {
+      const refused = `a strict handler cannot call the step "${name}" inside another step or a spawn`;
+      const advice = "call it from the handler itself";
+      throw run.end(new PermanentError(`${refused}, because a later run could skip it unnoticed: ${advice}`));
+    }
     let answer: JournalEntry | undefined;
     const outcome = run.overlaps.during("step", name, async (overlap) => {
       const repeat = this.#repeats.get(name) ?? 0;

@@ -1,4 +1,4 @@
-"""Runs a handler's remembered steps (rules J3 to J5). A step claims a dedup key, and completes it with its outcome."""
+"""Runs a handler's remembered steps (rules J3 to J6). A step claims a dedup key, and completes it with its outcome."""
 
 import asyncio
 import inspect
@@ -54,6 +54,12 @@ class Steps:
             codec = StepCodec(function.func, is_strict=self.run.is_strict)
         await self.run.admit(calls)
         with self.run.operation("step", name) as operation:
+            if operation.is_nested and self.run.is_strict:
+                text = (
+                    f"a strict handler cannot call the step {name!r} inside another step or a spawn, because a later"
+                    " run could skip it unnoticed: call it from the handler itself"
+                )
+                self.run.end(PlainFailure(text, permanent=True))
             stored = await _Step(self, calls, name, operation).result(function, codec)
         self.run.failures.supersede(Identity(STEP, name))
         try:
