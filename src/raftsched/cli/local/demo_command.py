@@ -37,7 +37,7 @@ from raftsched.cli.local.demo_jobs import (
 from raftsched.cli.local.processes import ProcessEnded, free_ports
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import print_table
-from raftsched.client import NO_TLS, JobState, SyncClient
+from raftsched.client import NO_TLS, ClusterStatus, JobState, SyncClient
 from raftsched.client.errors import JobRunning
 
 NODES = 3
@@ -224,12 +224,14 @@ class _Demo:
         cluster = self._cluster
         runs = demo_record.read(self._record)
 
-        def one_state() -> bool:
+        def statuses_at_one_index() -> dict[int, ClusterStatus] | None:
             statuses = cluster.statuses()
-            return len(statuses) == NODES and len({status.applied_index for status in statuses.values()}) == 1
+            indexes = {status.applied_index for status in statuses.values()}
+            return statuses if len(statuses) == NODES and len(indexes) == 1 else None
 
-        cluster.wait_for(one_state, _WITHIN_S, "equal log indexes on all nodes")
-        return [*check_jobs(client, registered, runs), agreement_check(cluster.statuses(), NODES)]
+        # Even an idle cluster appends entries, so a second look could find the nodes at different indexes.
+        statuses = cluster.wait_for(statuses_at_one_index, _WITHIN_S, "equal log indexes on all nodes")
+        return [*check_jobs(client, registered, runs), agreement_check(statuses, NODES)]
 
     def _watch_until(self, moment_s: float) -> None:
         """Prints the jobs' progress, taken from the workers' log, until the monotonic time `moment_s`."""
