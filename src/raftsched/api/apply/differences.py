@@ -61,7 +61,7 @@ def _common_prefix_length(before: str, after: str) -> int:
     for start in range(0, len(before), _BLOCK_LENGTH):
         old, new = before[start : start + _BLOCK_LENGTH], after[start : start + _BLOCK_LENGTH]
         if old != new:
-            return start + sum(takewhile(bool, map(operator.eq, old, new)))
+            return start + len([*takewhile(bool, map(operator.eq, old, new))])
     return len(before)
 
 
