@@ -184,7 +184,7 @@ def _without_too_large(
                 execution_id=execution,
                 started_ms=started_ms,
                 ended_ms=ended_ms,
-                error=f"the handler returned {len(result):,} bytes; a result has at most {max_bytes:,}: store it"
+                error=f"the handler returned {len(result):,} bytes; at most {max_bytes:,} are allowed: store it"
                 " elsewhere, and return its location",
                 error_class=RESULT_TOO_LARGE,
                 permanent=True,

@@ -27,7 +27,10 @@ def default_reserve(total: int) -> int:
 
 
 def largest_state(total: int) -> int:
-    """Returns the size of a state that leaves room for the log, and raises no warning; at least a tenth of the disk."""
+    """Returns the size of a state that leaves room for the log, and raises no warning.
+
+    On a disk that is too small for that, it returns a tenth of the disk.
+    """
     return max(total - 2 * default_reserve(total) - _LOG_BYTES, total // 10)
 
 

@@ -23,7 +23,7 @@ _VALUE_MAX_LENGTH = 120
 # A truncated value keeps this many characters before the first character that differs.
 _CONTEXT_LENGTH = 20
 # Long values are compared this many characters at a time, because a payload can have millions.
-_BLOCK_LENGTH = 4_096
+_CHUNK_LENGTH = 4_096
 
 
 def between(before: Mapping[str, str], after: Mapping[str, str], prefix: str = "") -> list[FieldDifference]:
@@ -58,8 +58,8 @@ def difference(field: str, before: str, after: str) -> FieldDifference:
 
 
 def _common_prefix_length(before: str, after: str) -> int:
-    for start in range(0, len(before), _BLOCK_LENGTH):
-        old, new = before[start : start + _BLOCK_LENGTH], after[start : start + _BLOCK_LENGTH]
+    for start in range(0, len(before), _CHUNK_LENGTH):
+        old, new = before[start : start + _CHUNK_LENGTH], after[start : start + _CHUNK_LENGTH]
         if old != new:
             return start + len([*takewhile(bool, map(operator.eq, old, new))])
     return len(before)

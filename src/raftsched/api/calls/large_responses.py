@@ -5,6 +5,7 @@ from typing import Any
 
 from raftsched.api.access.guard import Behaviour
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.large_requests import LARGE_BYTES
 
 # The calls that may return a large payload or result. They change nothing, and so can be repeated.
 READS_OF_VALUES = (
@@ -14,7 +15,6 @@ READS_OF_VALUES = (
     "/raftsched.v1.ExecutionService/WaitForResults",
     "/raftsched.v1.JobService/GetJob",
 )
-LARGE_BYTES = 512 << 10
 AT_ONCE = 16
 # A turn ends after this time at the latest, so that a few slow callers cannot stop all others.
 LONGEST_TURN_S = 2.0

@@ -64,14 +64,19 @@ def convert_request(
         raise
     if naming is not None:
         command.naming.CopyFrom(naming)
-    if command.ByteSize() > COMMAND_MAX_BYTES:
+    check_entry_size(command, "jobs" if batch else "job")
+    return command
+
+
+def check_entry_size(command: command_pb2.Command, field: str) -> None:
+    """Raises InvalidField for `field` if the command does not fit into a log entry."""
+    if (size_bytes := command.ByteSize()) > COMMAND_MAX_BYTES:
         raise InvalidField(
-            f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are "
+            f"The request makes a log entry of {size_bytes:,} bytes; at most {COMMAND_MAX_BYTES:,} are "
             f"allowed: {SEND_LESS}.",
-            field="jobs" if batch else "job",
+            field=field,
             limit=str(COMMAND_MAX_BYTES),
         )
-    return command
 
 
 async def creation_command(

@@ -11,10 +11,9 @@ from collections.abc import Callable
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
-from raftsched.api.calls.validate import SEND_LESS
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs import delays
-from raftsched.api.jobs.creation import COMMAND_MAX_BYTES, creation_command
+from raftsched.api.jobs.creation import check_entry_size, creation_command
 from raftsched.api.jobs.equivalent_retries import describes_workflow
 from raftsched.api.jobs.messages import node_message
 from raftsched.api.search.paging import Listing, Paging
@@ -22,7 +21,7 @@ from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.api.workflows.lifecycle import WorkflowLifecycle, workflow_key
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
+from raftsched.model.errors import IdempotencyConflict, RaftschedError, WorkflowNotFound
 from raftsched.state.queries.workflows import list_nodes
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -60,13 +59,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
 
         jobs = [node.job for node in request.nodes]
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
-        if command.ByteSize() > COMMAND_MAX_BYTES:
-            raise InvalidField(
-                f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} "
-                f"are allowed: {SEND_LESS}.",
-                field="nodes",
-                limit=str(COMMAND_MAX_BYTES),
-            )
+        check_entry_size(command, "nodes")
         # `ops` measures the command's size, to limit the work in one log entry. A dependency costs about as much as a
         # job.
         ops = sum(1 + len(node.depends_on) for node in request.nodes)

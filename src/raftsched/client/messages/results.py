@@ -106,8 +106,8 @@ def encode_result(
             ) from error
     if len(encoded) > max_bytes:
         raise PlainFailure(
-            f"{what} {len(encoded):,} bytes; a result has at most {max_bytes:,}: store it elsewhere, and return"
-            " its location",
+            f"{what} {len(encoded):,} bytes; at most {max_bytes:,} are allowed: store it elsewhere, and use its"
+            " location",
             permanent=True,
         )
     return encoded

@@ -9,6 +9,9 @@ from raftsched.store.environment import Reads
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
+# How many of a job's executions the time-based alert rules read. Eviction spares the latest success among these.
+MAX_EXAMINED = 500
+
 
 def newest_first(reads: Reads, packed_job: bytes, newest: int, limit: int) -> Iterator[tuple[int, rows.ExecutionRow]]:
     """Yields the ids and rows of up to `limit` executions from `newest` back, skipping those that retention removed."""

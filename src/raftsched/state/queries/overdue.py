@@ -14,6 +14,7 @@ from raftsched.model.dag import Rule
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.memory import job_history
 from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.job_history import MAX_EXAMINED
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import heads_with_prefix
 from raftsched.store.environment import View
@@ -24,7 +25,6 @@ from raftsched.v1 import alert_pb2, execution_pb2
 
 # The search reads at most MAX_EXAMINED executions of a job. A search for unfinished executions also stops after
 # FINISHED_IN_A_ROW consecutive finished ones.
-MAX_EXAMINED = 500
 FINISHED_IN_A_ROW = 16
 # The most ancestors of a dependent job that are examined.
 MAX_ANCESTORS = 64

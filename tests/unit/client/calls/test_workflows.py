@@ -171,7 +171,7 @@ async def test_an_oversized_or_unserializable_result_fails_permanently(node: str
         other = await client.create("strange", run_at=datetime.now(UTC), queue="large")
         assert len(await result_of(client, fits.id)) == MAX_RESULT_BYTES
         for job, reported in (
-            (over, "the handler returned 4,194,305 bytes; a result has at most 4,194,304: store it elsewhere"),
+            (over, "the handler returned 4,194,305 bytes; at most 4,194,304 are allowed: store it elsewhere"),
             (other, "the handler returned a value of type object that is not JSON"),
         ):
             dead = await ended(client, job.id)

@@ -10,9 +10,7 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.v1 import execution_pb2
 
-# How far back a job's latest success is sought. Alerts look no further (queries/overdue.py).
-_MAX_EXECUTIONS = 500
-# The executions that one cursor's slice reads for that, over all jobs.
+# The executions that one cursor's slice reads to find latest successes, over all jobs.
 _MAX_ROWS = 10_000
 
 
@@ -50,7 +48,8 @@ class Recoveries:
 
     def _find_latest_success(self, packed_job: bytes, job_row: bytes) -> int:
         newest = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
-        for number, execution in job_history.newest_first(self._context.writer, packed_job, newest, _MAX_EXECUTIONS):
+        history = job_history.newest_first(self._context.writer, packed_job, newest, job_history.MAX_EXAMINED)
+        for number, execution in history:
             self._rows_left -= 1
             if job_history.is_fresh_success(execution):
                 return number
