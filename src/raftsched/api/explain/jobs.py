@@ -172,7 +172,7 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     if record is not None:
         caller = caller_name(record.caller)
         summary += f"{f' by a deployment of {caller}' if caller else ''} on {ctx.at(record.time.ToMilliseconds())}"
-    remedy = "apply a file that lists it" if is_pruned else "its successor has the name; see the change"
+    remedy = "deploy a file or a task that defines it" if is_pruned else "its successor has the name; see the change"
     return make_explanation("CANCELLED", summary, remedy, f"audit --job {job.id}")
 
 

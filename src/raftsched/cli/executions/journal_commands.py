@@ -168,10 +168,11 @@ def _entry_rows(entries: list[EntryNode], depth: int, now: datetime | None) -> I
         is_wait = entry.type is JournalEntryType.WAIT
         end = now if entry.outcome is JournalOutcome.PENDING else entry.end_time
         name = f"for {listed([*map(_json, entry.signals)] or ['children'], 'or')}" if is_wait else entry.name
+        outcome = "no outcome" if end is None and entry.outcome is JournalOutcome.PENDING else entry.outcome
         yield _Row(
             depth,
             f"{entry.position} {entry.type.lower()} {name}",
-            Text.assemble(cell(entry.outcome), ", handled" * entry.handled),
+            Text.assemble(cell(outcome), ", handled" * entry.handled),
             entry.start_time,
             end if is_wait or entry.type is JournalEntryType.STEP else None,
             "; ".join(_details(entry, is_live=now is not None)),

@@ -44,7 +44,10 @@ PART_OF_OPTION = {field.parameter: field.key for field in FIELDS if field.group}
 # A job always has a schedule, so these cannot be unset.
 _SCHEDULES = ("run_at", "cron", "every")
 # These lines of `job get` are not settings, so they are not listed as changes.
-_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note", "waits", "sends")
+_NO_SETTINGS = (
+    *("state", "next run", "etag", "paused", "pause note", "waits", "sends"),
+    *("parent", "children", "last execution", "last outcome", "last error"),
+)
 # Maps each value that --unset accepts, which is a flag without its dashes, to the option's parameter name.
 UNSETTABLE = {
     max(option.opts, key=len).lstrip("-"): str(option.name)

@@ -83,7 +83,7 @@ _ADVICE = {
     "NAME_TAKEN": "choose another --name, or change the existing job: raftsched job update NAME",
     "IDEMPOTENCY_CONFLICT": "use a new --request-id, or leave it out",
     "JOB_RUNNING": "pause a recurring job so that no new run starts (raftsched job pause JOB), wait until the running "
-    "execution has ended (raftsched job history JOB), then cancel again",
+    "execution has ended (raftsched job history JOB) or stop it (raftsched execution cancel ID), then cancel again",
     "JOB_FINISHED": "no action is needed; it will not run again",
     "EXECUTION_FINISHED": "no action is needed; it will not run again",
     "JOB_STATE_FORBIDS": "see the job's state with: raftsched job get JOB",

@@ -38,6 +38,18 @@ def test_a_journal_is_shown_with_its_tree(cluster: LocalCluster) -> None:
     assert "one of the signals" in why("WAITS_FOR_SIGNAL", '"paid" or "void"')
 
 
+def test_the_wait_of_a_cancelled_flow_is_not_shown_as_pending(cluster: LocalCluster) -> None:
+    run(cluster, "await paid")
+    cli.text("job", "cancel", "flow")
+    assert "no outcome" in cli.text("job", "journal", "flow").splitlines()[-1]
+
+
+def test_an_update_lists_only_the_changed_settings_of_a_parent(cluster: LocalCluster) -> None:
+    run(cluster, "spawn a, join, raise")
+    changes = cli.text("job", "update", "flow", "--label", "team=mail").splitlines()[1:]
+    assert changes == ["  labels: none -> team=mail"]
+
+
 def test_a_long_journal_is_shown_in_parts(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def shown(*options: str) -> dict[int, int]:
         entries = cli.document("execution", "journal", "1", *options)["entries"]
