@@ -30,6 +30,7 @@ FURTHER_TESTS = {
     "src/raftsched/dashboard/": ("dashboard",),
     "src/raftsched/dispatch/": ("sim/test_seeds.py",),
     "src/raftsched/django/": ("cluster/test_django*.py",),
+    "src/raftsched/inputs/": ("unit/api/calls", "unit/api/jobs", "released/test_fingerprints.py"),
     "src/raftsched/model/": _REPLICATED,
     "src/raftsched/node/": ("sim/test_seeds.py", "cluster/test_node_faults.py"),
     "src/raftsched/outbox/": ("cluster/test_outbox.py",),

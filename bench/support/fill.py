@@ -14,8 +14,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.workflows.convert import create_workflow_command
+from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.node import identity

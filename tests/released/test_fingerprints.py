@@ -8,8 +8,8 @@ from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.internal import api_implementation
 from google.protobuf.message import Message
 
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.client.transport.compatibility import NEW_FIELDS
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.v1 import job_pb2
 from tests.released import fingerprints
 from tests.released.releases import PREVIOUS, RELEASES, Released, output_of

@@ -23,8 +23,8 @@ PACKAGE = ROOT / "src" / "raftsched"
 GENERATED = (PACKAGE / "v1", PACKAGE / "internal", PACKAGE / "client" / "enums")
 
 # From the top; a layer imports only those after it.
-LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "model")
-PURE_LAYERS = ("state", "model")
+LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "inputs", "model")
+PURE_LAYERS = ("state", "inputs", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
 # The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.

@@ -6,14 +6,14 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.api.jobs import setting_table
-from raftsched.api.jobs.setting_table import read_from_table
-from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.cli.jobs.commands import create, job_spec
 from raftsched.client import Client, JobSpec
 from raftsched.client.messages import convert
 from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
 from raftsched.client.transport.compatibility import NEW_FIELDS
+from raftsched.inputs import setting_table
+from raftsched.inputs.setting_table import read_from_table
+from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.job_settings import SETTINGS, Setting

@@ -17,8 +17,8 @@ from raftsched.client import InvalidField, RetryPolicy, TlsFiles, Worker
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, report_of
 from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.worker.logs import console_handler
+from raftsched.logs import event_formatter
 from raftsched.model import errors
-from raftsched.node.logs import event_formatter
 from raftsched.testing import LocalCluster
 
 SECRET = 'k3y/with+"odd"<signs>'

@@ -14,8 +14,8 @@ from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
-from raftsched.api.jobs.setting_table import level_refusal
 from raftsched.api.ports import Core, ResultReader
+from raftsched.inputs.setting_table import level_refusal
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import (

@@ -11,10 +11,10 @@ from raftsched.cli.parsing.input_warnings import exposed_secret, warn
 from raftsched.cli.parsing.names import JOB, any_namespace
 from raftsched.cli.parsing.scope import OneValue, required_labels
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, Keyword, WholeNumber, enum_choice
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import (
     duration_ms,
-    escape_controls,
     local_time,
     print_json,
     print_table,

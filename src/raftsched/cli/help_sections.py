@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import click
 
-from raftsched.cli.printing.output import escape_missing_characters
+from raftsched.cli.printing.escapes import escape_missing_characters
 from raftsched.model.job_settings import Topic
 
 # The help headings of options that are not a TopicOption. Such an option goes under the first heading that lists a

@@ -11,10 +11,10 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from raftsched.api.calls import validate
 from raftsched.client.errors import InvalidField
 from raftsched.client.stored_jobs import stored_message
 from raftsched.client.tasks.signals import OutgoingSignal, Signal
+from raftsched.inputs import validate
 from raftsched.model import errors as node_errors
 from raftsched.model.limits import SIGNAL_MAX_BYTES, SIGNAL_NAME_MAX_LENGTH
 from raftsched.outbox.table import Claimed, now_ms, row_request_id

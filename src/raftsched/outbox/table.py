@@ -23,14 +23,14 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
 
-from raftsched.api.calls import validate
-from raftsched.api.jobs.job_keys import checked_policy
-from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import require
 from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.values import JobSpec
+from raftsched.inputs import validate
+from raftsched.inputs.job_keys import checked_policy
+from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.model import errors as node_errors
 from raftsched.model.limits import LABELS_MAX_COUNT, NAME_MAX_LENGTH, REQUEST_ID_MAX_LENGTH
 from raftsched.v1 import job_pb2

@@ -12,7 +12,6 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
-from raftsched.api.calls.validate import check_hello
 from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import user_traceback
@@ -24,6 +23,7 @@ from raftsched.client.worker.output import keeping_output
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
+from raftsched.inputs.validate import check_hello
 from raftsched.testing.attempts import HandlerCall, HandlerFailed, Ran
 from raftsched.testing.node import LocalNode
 from raftsched.v1 import worker_pb2

@@ -3,7 +3,7 @@
 import re
 
 from raftsched.api.access.identities import NODE_TOKEN_ROLES
-from raftsched.api.calls import validate
+from raftsched.inputs import validate
 from raftsched.model import grants, limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import access_pb2

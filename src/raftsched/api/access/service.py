@@ -12,12 +12,12 @@ from raftsched.access_tokens import new_token
 from raftsched.api.access import required_roles
 from raftsched.api.access.grant_checks import check_name, validated_grant
 from raftsched.api.access.guard import Call, Guard, call_of, observe
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
+from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.internal.v1.grants_pb2 import SignIn
 from raftsched.model import grant_changes, grants, levels

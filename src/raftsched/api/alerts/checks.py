@@ -6,7 +6,7 @@ A rule says when an alert is raised. A channel is the webhook URL or e-mail addr
 from yarl import URL
 
 from raftsched.api.alerts.signing_keys import signing_key
-from raftsched.api.calls import validate
+from raftsched.inputs import validate
 from raftsched.model import alerts, limits
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings

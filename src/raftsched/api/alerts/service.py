@@ -10,12 +10,12 @@ from functools import partial
 from typing import Any, TypeVar
 
 from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
+from raftsched.inputs import validate
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import alerts, levels

@@ -13,14 +13,13 @@ from typing import cast
 
 from raftsched.api.apply import differences
 from raftsched.api.apply.plans import PlanContext
-from raftsched.api.calls import validate
-from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
-from raftsched.api.jobs.job_keys import refuse_key
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
-from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
 from raftsched.api.schedules.recurrence import schedule_of_cron
+from raftsched.inputs import delays, validate
+from raftsched.inputs.job_keys import refuse_key
+from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField

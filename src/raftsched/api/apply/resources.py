@@ -15,12 +15,12 @@ from raftsched.api.apply import differences, stages
 from raftsched.api.apply.jobs import plan_job
 from raftsched.api.apply.plans import Plan, PlanContext, within
 from raftsched.api.apply.workflows import plan_workflow
-from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
 from raftsched.api.queues.limit_service import put_command
 from raftsched.api.schedules.calendar_service import checked_calendar
+from raftsched.inputs import validate
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError

@@ -11,13 +11,13 @@ from typing import Any
 from raftsched.api.apply.earlier_workers import plan_apply
 from raftsched.api.apply.rollout import Rollout
 from raftsched.api.apply.task_schedules import TaskSchedules
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import listed_job
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_listed_job

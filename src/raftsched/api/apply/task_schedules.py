@@ -15,11 +15,11 @@ from raftsched.api.apply.jobs import plan_job
 from raftsched.api.apply.plans import Plan, PlanContext, within
 from raftsched.api.apply.resources import Resource, plan_prune
 from raftsched.api.apply.rollout import Rollout
-from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
+from raftsched.inputs import validate
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, TaskVersion
 from raftsched.model import levels, limits

@@ -8,11 +8,11 @@ from dataclasses import replace
 from raftsched.api.audit.actions import ACTION_NAMES
 from raftsched.api.audit.changes import without_payloads
 from raftsched.api.calls.callers import NAME_MAX_BYTES
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.validate import check_job_name, check_namespace, check_text, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.validate import check_job_name, check_namespace, check_text, timestamp_ms
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.audit import RecordFilter, jobs_with_name, list_records
 from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name, jobs_of_name

@@ -15,14 +15,14 @@ from dataclasses import dataclass
 from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
-from raftsched.api.calls.validate import check_id, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.bulk_kinds import ON_EXECUTIONS

@@ -1,1 +1,1 @@
-"""Code that all API calls share: admission control, caller identity, validation, request ids and error mapping."""
+"""Code that all API calls share: admission control, caller identity, request ids and error mapping."""

@@ -27,8 +27,8 @@ from raftsched.api.calls.large_requests import LargeRequests
 from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
-from raftsched.api.calls.validate import STORE_ELSEWHERE
 from raftsched.api.metrics.calls import CallMeters
+from raftsched.inputs.validate import STORE_ELSEWHERE
 from raftsched.model.errors import (
     Code,
     DisksNearlyFull,

@@ -7,8 +7,8 @@ of the request. The state machine uses it to recognize a retry, and applies the 
 import uuid
 from typing import Any
 
-from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.calls.validate import check_request_id
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.validate import check_request_id
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys

@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from raftsched.api.calls import validate
 from raftsched.api.jobs.creation import convert_request
-from raftsched.api.jobs.job_keys import refuse_key
 from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.inputs import validate
+from raftsched.inputs.job_keys import refuse_key
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField

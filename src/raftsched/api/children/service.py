@@ -7,13 +7,13 @@ from functools import partial
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.calls.validate import check_id
 from raftsched.api.children import commands, signal_values
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS
 from raftsched.api.jobs.messages import counts_message
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
+from raftsched.inputs.validate import check_id
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, LeaseOver, ReadTimeout, SignalConflict
 from raftsched.state.machine import TOKEN_POSITION_BITS

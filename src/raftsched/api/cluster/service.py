@@ -22,13 +22,13 @@ from raftsched.api.audit.changes import arguments
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.validate import check_node_address, check_node_id
 from raftsched.api.cluster import protection
 from raftsched.api.cluster.backup import Backups
 from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
 from raftsched.api.health.verdict import HealthChecker
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
+from raftsched.inputs.validate import check_node_address, check_node_id
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
 from raftsched.model.errors import BackupNotRead, NodeNotReady, NotAMember, RaftschedError

@@ -9,12 +9,12 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
 from raftsched.api.jobs.names import id_of
 from raftsched.api.ports import Core
+from raftsched.inputs import validate
 from raftsched.model import levels
 from raftsched.model.errors import (
     FeedPositionLost,

@@ -8,12 +8,12 @@ exist.
 import copy
 from collections.abc import Callable
 
-from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.calls.validate import check_namespace
 from raftsched.api.jobs.messages import dead_letter_message, execution_message, timestamp
 from raftsched.api.search.filters import check_execution_filter, resolved_execution_filter
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.validate import check_namespace
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record

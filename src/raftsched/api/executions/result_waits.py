@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.validate import check_id, duration_ms
 from raftsched.api.core_gate import ENDS_STREAMS, RESPONSE_MARGIN_S, CoreGate
 from raftsched.api.jobs.names import checked_name, id_of
+from raftsched.inputs.validate import check_id, duration_ms
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NoQuorum, TooManyRequests
 from raftsched.state.memory.feed import Change

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
-from raftsched.api.calls.validate import check_id, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
 from raftsched.api.executions.result_waits import ResultWaits
@@ -26,6 +25,7 @@ from raftsched.api.schedules.excluded_ticks import uses_excluding_calendars, wit
 from raftsched.api.search.name_history import jobs_to_page, page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import progress
+from raftsched.inputs.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound

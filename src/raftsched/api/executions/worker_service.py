@@ -9,9 +9,9 @@ from typing import Any
 
 from raftsched.api.access.guard import call_of
 from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
-from raftsched.api.calls.validate import check_hello
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import StreamCore, WorkerSettings, WorkerStream
+from raftsched.inputs.validate import check_hello
 from raftsched.model.errors import HelloTimeout, TooManyRequests
 from raftsched.node.config import NodeConfig
 from raftsched.node.open_files import WANTED_OPEN_FILES

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of, remove_advice
@@ -22,6 +21,7 @@ from raftsched.api.explain.periods import day_period, explain_period, has_record
 from raftsched.api.explain.queues import explain_queue
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.inputs.validate import check_id, check_queue, timestamp_ms
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
 from raftsched.model.phrases import listed, rough_duration
 from raftsched.model.zones import zone

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.validate import timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
 from raftsched.api.forecast.load import MINUTE_MS, Load, count_load
@@ -19,6 +18,7 @@ from raftsched.api.queues.service import rates_message
 from raftsched.api.schedules.preview import MAX_TICKS, preview_changed, preview_new, preview_registered
 from raftsched.api.schedules.recurrence import uses_calendars
 from raftsched.api.search.paging import Listing, Paging
+from raftsched.inputs.validate import timestamp_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compare_ticks

@@ -10,11 +10,11 @@ from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
-from raftsched.api.calls.validate import SEND_LESS
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no_calendar, uses_calendars
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
+from raftsched.inputs.validate import SEND_LESS
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError

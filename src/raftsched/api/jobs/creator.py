@@ -19,13 +19,13 @@ from raftsched.api.jobs.admission import BYTES_PER_COST, Admission
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command
 from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.equivalent_retries import describes_jobs
-from raftsched.api.jobs.job_keys import batch_cost
 from raftsched.api.jobs.lifecycle import single_job_field
 from raftsched.api.jobs.messages import fill_job, job_message
 from raftsched.api.jobs.names import resolve_upstreams
 from raftsched.api.jobs.send_batches import Applied, Send, SendBatches, read_created
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.dispatch.pending import BULKY_BYTES
+from raftsched.inputs.job_keys import batch_cost
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (

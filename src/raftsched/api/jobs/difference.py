@@ -1,13 +1,12 @@
 """Names the fields in which a repeated request differs from the job that its request id has created."""
 
-from raftsched.api.calls import validate
-from raftsched.api.jobs import delays
-from raftsched.api.jobs.settings import (
-    job_settings,
-    profile_bytes,
-)
 from raftsched.api.schedules.recurrence import (
     cron_difference,
+)
+from raftsched.inputs import delays, validate
+from raftsched.inputs.settings import (
+    job_settings,
+    profile_bytes,
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import cron_input, limits

@@ -7,10 +7,10 @@ then use these functions to compare the retry with the jobs that were created, a
 
 from collections.abc import Sequence
 
-from raftsched.api.calls.validate import timestamp_ms
-from raftsched.api.jobs import delays
 from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.messages import job_message
+from raftsched.inputs import delays
+from raftsched.inputs.validate import timestamp_ms
 from raftsched.model import levels, limits
 from raftsched.state.queries.jobs import WholeJob, get_whole_job
 from raftsched.store import keys

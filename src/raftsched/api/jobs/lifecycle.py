@@ -9,7 +9,6 @@ from collections.abc import Callable
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
-from raftsched.api.calls.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import job_message, listed_job, timestamp
 from raftsched.api.jobs.names import resolve_job
@@ -18,6 +17,7 @@ from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
+from raftsched.inputs.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, levels, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError

@@ -3,11 +3,11 @@
 A page may hold few or no jobs although more follow, because the search of one page has a bounded cost.
 """
 
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.messages import listed_job, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import listed_record
 from raftsched.state.queries.occurrences import recent_runs

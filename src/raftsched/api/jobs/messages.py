@@ -10,7 +10,7 @@ from typing import cast
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.jobs.setting_table import read_from_table
+from raftsched.inputs.setting_table import read_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES

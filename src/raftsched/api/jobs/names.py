@@ -12,9 +12,9 @@ from typing import Any
 from raftsched.api.access.guard import require_queues
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.calls.validate import check_id, check_job_name, check_namespace
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.dependencies import check_count
+from raftsched.inputs.validate import check_id, check_job_name, check_namespace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound

@@ -4,13 +4,7 @@ import copy
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.jobs import delays
 from raftsched.api.jobs.dependencies import WaitsFor
-from raftsched.api.jobs.settings import (
-    DEFAULT_NAMESPACE,
-)
 from raftsched.api.schedules.cached_crons import simple_cron
 from raftsched.api.schedules.recurrence import (
     CronKey,
@@ -18,6 +12,11 @@ from raftsched.api.schedules.recurrence import (
     interval_end_ms,
     new_schedule,
     schedule_of_cron,
+)
+from raftsched.inputs import delays, validate
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.settings import (
+    DEFAULT_NAMESPACE,
 )
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits

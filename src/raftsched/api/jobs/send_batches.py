@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
 
-from raftsched.api.calls import validate
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
@@ -18,8 +17,9 @@ from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.convert import CommandBuilder, parts_of
 from raftsched.api.jobs.creation import convert_request
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown, RaftschedError
 from raftsched.state.queries.jobs import ListedJob, get_job_as_created, get_listed_job, get_one_offs_as_created

@@ -20,10 +20,8 @@ from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.trace_context import joined_trace
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
-from raftsched.api.calls.validate import check_id, check_namespace, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.creator import Creator
-from raftsched.api.jobs.job_keys import cancel_command
 from raftsched.api.jobs.lifecycle import JobLifecycle, require_job
 from raftsched.api.jobs.listing import JobListing
 from raftsched.api.jobs.messages import counts_message, job_message, listed_job
@@ -32,6 +30,8 @@ from raftsched.api.jobs.send_batches import Send
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
+from raftsched.inputs.job_keys import cancel_command
+from raftsched.inputs.validate import check_id, check_namespace, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import (

@@ -6,7 +6,6 @@ limit can also set its weight in the round-robin between tenants. The state mach
 
 from typing import cast
 
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
@@ -18,6 +17,7 @@ from raftsched.api.search.paging import (
     encode_token,
     page_size,
 )
+from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField

@@ -11,12 +11,12 @@ from itertools import chain, starmap
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.validate import check_queue, check_text
 from raftsched.api.cluster.service import worker_messages
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.queues.pool_slots import overload_cap
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
+from raftsched.inputs.validate import check_queue, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, QueueNotFound

@@ -9,15 +9,15 @@ from collections.abc import Callable, Sequence
 from itertools import count, takewhile
 from typing import cast
 
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of, once
-from raftsched.api.calls.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.lifecycle import require_job
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import BackfillNotFound, EtagMismatch, InvalidField, JobStateForbids

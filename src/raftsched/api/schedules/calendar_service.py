@@ -6,12 +6,12 @@ ticks inside the calendar, or moves them to the next day that the calendar does 
 
 from collections.abc import Callable
 
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.calendars import day_number

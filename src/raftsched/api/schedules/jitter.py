@@ -8,8 +8,8 @@ once when a job is created or its jitter changes, and a run's time would not ide
 from collections.abc import Sequence
 from itertools import pairwise
 
-from raftsched.api.calls import validate
 from raftsched.api.schedules.recurrence import schedule_of_cron
+from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import initial_ticks

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.calls import validate
-from raftsched.api.jobs.settings import DEFAULT_TIME_ZONE
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_TIME_ZONE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.cron import parse_cron

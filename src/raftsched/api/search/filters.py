@@ -8,8 +8,8 @@ import copy
 import re
 from collections.abc import Sequence
 
-from raftsched.api.calls import validate
 from raftsched.api.jobs.names import id_of
+from raftsched.inputs import validate
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH

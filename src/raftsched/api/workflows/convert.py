@@ -6,11 +6,11 @@ only they have schedules. `api/jobs/convert.py` converts each step's job.
 
 from collections.abc import Sequence
 
-from raftsched.api.calls import validate
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.api.jobs.dependencies import WaitsFor, check_count, checked_rule
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, resolve_hashed
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import check_upstream_rule, topological_order, upstream_positions

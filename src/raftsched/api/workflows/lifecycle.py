@@ -5,14 +5,14 @@ They form a mixin of `WorkflowService` in `service.py`. The responses of the rea
 
 from typing import Any
 
-from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.workflows import reads as workflow_reads
+from raftsched.inputs import validate
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField

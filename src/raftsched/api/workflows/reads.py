@@ -8,10 +8,10 @@ from collections import Counter
 from itertools import islice
 from typing import cast
 
-from raftsched.api.calls import validate
 from raftsched.api.jobs.messages import execution_message, job_without_payload, optional_timestamp, timestamp
 from raftsched.api.search.name_history import page_across
 from raftsched.api.search.paging import Listing, Paging
+from raftsched.inputs import validate
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound
 from raftsched.state.queries.jobs import get_job, get_profile

@@ -12,13 +12,13 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.jobs import delays
 from raftsched.api.jobs.creation import check_entry_size, creation_command
 from raftsched.api.jobs.equivalent_retries import describes_workflow
 from raftsched.api.jobs.messages import node_message
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.api.workflows.lifecycle import WorkflowLifecycle, workflow_key
+from raftsched.inputs import delays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, RaftschedError, WorkflowNotFound

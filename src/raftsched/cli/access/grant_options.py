@@ -11,7 +11,7 @@ import click
 
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
-from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import Grant, Role
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")

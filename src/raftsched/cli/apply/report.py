@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import click
 
 from raftsched.cli.apply.interpreted_times import InterpretedTimes
-from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import Ensured, EnsureOutcome
 
 _SIGNS = {

@@ -30,8 +30,9 @@ from raftsched.cli.parsing.names import namespace_option
 from raftsched.cli.parsing.scope import refuse_doubtful_options
 from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, WholeNumber, local_zone_name, wall_clock_ms
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
-from raftsched.cli.printing.output import escape_controls, local_time, print_table, shortened
+from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.responses import print_response
 from raftsched.cli.worker.shell_handler import read_payload

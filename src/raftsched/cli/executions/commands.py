@@ -15,8 +15,9 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import family_facts
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import escape_controls, local_time, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches

@@ -7,8 +7,9 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.names import JOB
 from raftsched.cli.parsing.values import WholeNumber
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import escape_controls, print_facts, print_json, print_table
+from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.filter_options import as_options, dead_letter_filter_options

@@ -13,12 +13,12 @@ from raftsched.cli.executions.timeline import ChildNode, EntryNode, add_descenda
 from raftsched.cli.parsing.names import chosen_job, job_argument
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.children import counts_text, family_facts
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import (
     cell,
     console,
     duration_ms,
-    escape_controls,
     local_time,
     print_facts,
     print_json,

@@ -10,8 +10,9 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
-from raftsched.cli.printing.output import escape_controls, print_json, to_json_value
+from raftsched.cli.printing.output import print_json, to_json_value
 from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.printing.responses import print_response
 from raftsched.client import (

@@ -17,8 +17,6 @@ from raftsched.cli.node.data_directory import claimed
 from raftsched.cli.node.http_options import http_options
 from raftsched.cli.node.repair_command import other_format_failure
 from raftsched.cli.node.settings import (
-    LOG_FORMATS,
-    LOG_LEVELS,
     SettingsError,
     combine,
     node_config,
@@ -27,9 +25,9 @@ from raftsched.cli.node.settings import (
 from raftsched.cli.node.variables import option_variables, unknown_variables, usable_variables
 from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, Keyword, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
+from raftsched.logs import LOG_FORMATS, LOG_LEVELS, configure_logging
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
-from raftsched.node.logs import configure_logging
 
 logger = logging.getLogger(__name__)
 

@@ -23,6 +23,7 @@ from raftsched.cli.parsing.text_files import has_undecoded, read_file, with_unix
 from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address
 from raftsched.client.sizes import parse_size
 from raftsched.client.transport.addresses import split_addresses
+from raftsched.logs import LOG_FORMATS, LOG_LEVELS
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
@@ -30,8 +31,6 @@ from raftsched.node.config import BOOTSTRAP_WAIT_MS, DEFAULT_CLUSTER_ID, NodeCon
 from raftsched.node.credentials.cluster_secret import read_secrets
 from raftsched.saved_text import decode_text
 
-LOG_FORMATS = ("text", "json")
-LOG_LEVELS = ("debug", "info", "warning", "error")
 VARIABLE_PREFIX = "RAFTSCHED_"
 
 _WILDCARDS = {"0.0.0.0", "[::]", "*"}

@@ -10,7 +10,7 @@ from itertools import islice
 
 import click
 
-from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client.messages import quartz
 from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.durations import month_warning

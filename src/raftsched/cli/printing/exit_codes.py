@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from raftsched import masking
-from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
 
 OK = 0

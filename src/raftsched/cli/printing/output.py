@@ -4,11 +4,8 @@ JSON keys are those of the API. Times are ISO 8601 in UTC; durations are whole m
 """
 
 import base64
-import codecs
 import dataclasses
-import io
 import json
-import re
 import sys
 from collections.abc import Iterable, Sequence
 from datetime import UTC, date, datetime, timedelta
@@ -19,12 +16,9 @@ import click
 from rich.console import Console
 from rich.text import Text
 
+from raftsched.cli.printing.escapes import escape_controls, escape_json_controls
 from raftsched.cli.printing.tables import table_lines
 from raftsched.model.durations import format_duration
-
-# These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
-# and surrogates cannot be encoded.
-_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
 
 _STATE_STYLES = {
     "SUCCEEDED": "green",
@@ -44,24 +38,6 @@ _STATE_STYLES = {
     "UPSTREAM_FAILED": "red",
     "CANCELLED": "dim",
 }
-
-
-def escape_missing_characters() -> None:
-    """Makes standard output and standard error write a character that their encoding lacks as \\u65e5.
-
-    This form of escape keeps a JSON document valid and its value the same.
-    """
-    codecs.register_error(__name__, _escaped)
-    for stream in (sys.stdout, sys.stderr):
-        # A UTF-8 stream with a lenient error handler is left alone, so that non-UTF-8 bytes in file names pass through.
-        if isinstance(stream, io.TextIOWrapper) and (stream.errors == "strict" or "utf" not in stream.encoding.lower()):
-            stream.reconfigure(errors=__name__)
-
-
-def _escaped(error: UnicodeError) -> tuple[str, int]:
-    if not isinstance(error, UnicodeEncodeError):
-        raise error
-    return json.dumps(error.object[error.start : error.end])[1:-1], error.end
 
 
 def to_json_value(value: Any) -> Any:
@@ -98,12 +74,7 @@ def to_json_value(value: Any) -> Any:
 def print_json(value: Any) -> None:
     """Prints `value` as one indented JSON document on standard output."""
     text = json.dumps(to_json_value(value), indent=2, ensure_ascii=False)
-    click.echo(_UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
-
-
-def escape_controls(text: str) -> str:
-    """Replaces terminal control characters by visible escapes, such as \\x1b. Tabs and newlines are kept."""
-    return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
+    click.echo(escape_json_controls(text))
 
 
 def console() -> Console:

@@ -6,7 +6,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from raftsched.cli.printing.output import escape_controls
+from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import ScheduleMark, ScheduleMarkKind, SchedulePreview
 from raftsched.model.cron_input import every_ms
 from raftsched.model.plans import Plan

@@ -10,7 +10,6 @@ from datetime import timedelta
 import click
 
 from raftsched.cli.connection import Connection, chosen_connection, node_option
-from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.parsing.input_warnings import exposed_secret
 from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
@@ -22,7 +21,7 @@ from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
 from raftsched.client.worker.signals import surviving_sighup
-from raftsched.node.logs import event_formatter
+from raftsched.logs import LOG_FORMATS, LOG_LEVELS, event_formatter
 
 # Each shell command is a process, so the default concurrency is much lower than for coroutines.
 _SHELL_CONCURRENCY = 10

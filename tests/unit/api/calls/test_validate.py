@@ -8,7 +8,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.api.calls.validate import (
+from raftsched.api.jobs.messages import duration, timestamp
+from raftsched.api.search.filters import check_job_filter
+from raftsched.inputs.validate import (
     check_hello,
     check_id,
     check_job_name,
@@ -16,8 +18,6 @@ from raftsched.api.calls.validate import (
     duration_text,
     timestamp_ms,
 )
-from raftsched.api.jobs.messages import duration, timestamp
-from raftsched.api.search.filters import check_job_filter
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.v1 import job_pb2, worker_pb2
 

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import convert
 from raftsched.api.jobs.convert import CommandBuilder, parts_of
 from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules import cached_crons
 from raftsched.api.schedules.cached_crons import PERIOD_MS
 from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model import limits

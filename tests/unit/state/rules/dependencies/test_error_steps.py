@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api.jobs.setting_table import level_refusal
+from raftsched.inputs.setting_table import level_refusal
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeTooOld

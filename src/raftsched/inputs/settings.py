@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
-from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_between, canonical_text
-from raftsched.api.jobs.occurrence_settings import set_occurrences
-from raftsched.api.jobs.setting_table import set_from_table
+from raftsched.inputs import validate
+from raftsched.inputs.canonical import canonical_between, canonical_text
+from raftsched.inputs.occurrence_settings import set_occurrences
+from raftsched.inputs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, limits
 from raftsched.model.errors import InvalidField

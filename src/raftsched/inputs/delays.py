@@ -6,7 +6,7 @@ computed from the delays instead. A retry therefore matches the original request
 
 from typing import NamedTuple
 
-from raftsched.api.calls import validate
+from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField

@@ -11,6 +11,8 @@ from structlog.typing import EventDict, Processor, WrappedLogger
 from raftsched import masking
 
 LogFormat = Literal["text", "json"]
+LOG_FORMATS = ("text", "json")
+LOG_LEVELS = ("debug", "info", "warning", "error")
 
 
 class _MaskingFormatter(structlog.stdlib.ProcessorFormatter):

@@ -3,10 +3,9 @@
 from collections.abc import Sequence
 from itertools import compress
 
-from raftsched.api.calls import validate
-from raftsched.api.calls.canonical import canonical_bytes
-from raftsched.api.jobs import delays
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.inputs import delays, validate
+from raftsched.inputs.canonical import canonical_bytes
+from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField

@@ -1,0 +1,39 @@
+"""Escapes the characters that a terminal would interpret, or that its encoding lacks."""
+
+import codecs
+import io
+import json
+import re
+import sys
+
+# These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
+# and surrogates cannot be encoded.
+_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+
+
+def escape_controls(text: str) -> str:
+    """Replaces terminal control characters by visible escapes, such as \\x1b. Tabs and newlines are kept."""
+    return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
+
+
+def escape_json_controls(document: str) -> str:
+    """Like `escape_controls`, but keeps a JSON document valid and its value the same."""
+    return _UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", document)
+
+
+def escape_missing_characters() -> None:
+    """Makes standard output and standard error write a character that their encoding lacks as \\u65e5.
+
+    This form of escape keeps a JSON document valid and its value the same.
+    """
+    codecs.register_error(__name__, _escaped)
+    for stream in (sys.stdout, sys.stderr):
+        # A UTF-8 stream with a lenient error handler is left alone, so that non-UTF-8 bytes in file names pass through.
+        if isinstance(stream, io.TextIOWrapper) and (stream.errors == "strict" or "utf" not in stream.encoding.lower()):
+            stream.reconfigure(errors=__name__)
+
+
+def _escaped(error: UnicodeError) -> tuple[str, int]:
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    return json.dumps(error.object[error.start : error.end])[1:-1], error.end
