@@ -1,4 +1,4 @@
-"""The journal on an execution's page."""
+"""The pages of a flow: its waits and its journal."""
 
 import re
 
@@ -7,6 +7,19 @@ from playwright.sync_api import expect
 from tests.dashboard.shop import Shop
 from tests.dashboard.visitor import Visitor
 from tests.waiting import until
+
+
+def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, "orders.approve")
+    run = shop.run_of(job, "SNOOZED")
+    for view in (f"jobs?q={name}", f"runs?q={name}", f"jobs/{job}", f"runs/{run}"):
+        visitor.open(shop.url, view)
+        visitor.sees("Awaits signal")
+        expect(visitor.main).not_to_contain_text(re.compile("Snoozed|Explain a day|Ended"))
+    visitor.sees("Its sender", within=visitor.card("Details"))
+    (listed,) = shop.get(f"jobs?name_contains={name}&recent_runs=1")["items"]
+    assert [one["waits_for"] for one in (listed["last_run"], *listed["recent_runs"])] == ["signal", "signal"]
+    shop.call("POST", f"jobs/{job}:delete")
 
 
 def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop, name: str) -> None:

@@ -2129,8 +2129,10 @@ type Run struct {
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
 	// Only for SKIPPED: a SkipReason in lower case without its prefix, such as "overlap", and the number of skipped
 	// occurrences. `scheduled_for` is the time of the last skipped occurrence.
-	SkipReason    string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
-	SkipCount     uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
+	SkipReason string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
+	SkipCount  uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
+	// "children" or "signal" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.
+	WaitsFor      string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2226,6 +2228,13 @@ func (x *Run) GetSkipCount() uint64 {
 		return x.SkipCount
 	}
 	return 0
+}
+
+func (x *Run) GetWaitsFor() string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return ""
 }
 
 type CreateJobRequest struct {
@@ -4917,7 +4926,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x14non_retryable_errors\x18\b \x03(\tR\x12nonRetryableErrors\"f\n" +
 	"\tRetention\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12%\n" +
-	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\xff\x02\n" +
+	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\x9c\x03\n" +
 	"\x03Run\x12?\n" +
 	"\rscheduled_for\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\x122\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x18.raftsched.v1.RunOutcomeR\aoutcome\x12!\n" +
@@ -4930,7 +4939,9 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\vskip_reason\x18\b \x01(\tR\n" +
 	"skipReason\x12\x1d\n" +
 	"\n" +
-	"skip_count\x18\t \x01(\x04R\tskipCount\"j\n" +
+	"skip_count\x18\t \x01(\x04R\tskipCount\x12\x1b\n" +
+	"\twaits_for\x18\n" +
+	" \x01(\tR\bwaitsFor\"j\n" +
 	"\x10CreateJobRequest\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\"\n" +
 	"\n" +

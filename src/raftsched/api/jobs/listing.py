@@ -9,11 +9,12 @@ from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.jobs import listed_record
+from raftsched.state.queries.jobs import listed_record, waiting_of_row
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import jobs
 from raftsched.store.environment import Store, View
 from raftsched.store.files.prefetch import Prefetcher
+from raftsched.store.rows import SkippedRow
 from raftsched.v1 import job_pb2
 
 MAX_RECENT_RUNS = 20
@@ -99,5 +100,7 @@ class JobListing:
         record = listed_record(view, job_id, job_row)
         job = listed_job(record)
         if self._request.recent_runs:
-            job.recent_runs.extend(map(run_message, recent_runs(view, record, self._request.recent_runs)))
+            for run in recent_runs(view, record, self._request.recent_runs):
+                waiting = None if isinstance(run, SkippedRow) else waiting_of_row(view, *run)
+                job.recent_runs.append(run_message(run, waiting))
         return job

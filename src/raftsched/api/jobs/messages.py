@@ -152,7 +152,7 @@ def _fill_without_payload(job: job_pb2.Job, record: JobRecord) -> None:
     if record.waits:
         _set_time(job.next_run_time, row.scheduled_for_ms)
     if record.last_execution_row is not None:
-        job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row)))
+        job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row), record.last_waiting))
 
 
 def _parent(family: families.Family | None) -> job_pb2.Parent | None:
@@ -171,7 +171,7 @@ def comparable_message(record: WholeJob) -> job_pb2.Job:
     return job
 
 
-def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
+def run_message(run: Found | rows.SkippedRow, waiting: families.Wait | None) -> job_pb2.Run:
     if isinstance(run, rows.SkippedRow):
         return job_pb2.Run(
             scheduled_for=_time_field(run.last_scheduled_for_ms),
@@ -189,6 +189,7 @@ def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
         start_time=_optional_time_field(row.started_ms),
         end_time=_optional_time_field(row.ended_ms),
         error=main_line(row.error)[:LINE_MAX_LENGTH],
+        waits_for=waiting and ("signal" if waiting.signal else "children"),
     )
 
 

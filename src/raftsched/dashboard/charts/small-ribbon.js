@@ -3,7 +3,7 @@
 
 import { h } from "../lib/dom.js";
 import { moment } from "../lib/time.js";
-import { appearance, executionStatus, skipReason } from "../ui/status.js";
+import { appearance, runStatus, skipReason } from "../ui/status.js";
 
 export const SMALL_RIBBON_CELLS = 14;
 const STEP = 8;
@@ -31,8 +31,9 @@ export function smallRibbon(runs) {
 }
 
 /** @param {Api.Run} run */
-function cell({ outcome, attempt, scheduled_for, skip_reason, skip_count, error }) {
-  const { tone, label } = appearance(executionStatus({ status: outcome, attempt }));
+function cell(run) {
+  const { scheduled_for, skip_reason, skip_count, error } = run;
+  const { tone, label } = appearance(runStatus(run));
   const when = `${skip_count > 1 ? "Until " : ""}${moment(scheduled_for ?? 0)}`;
   return {
     tone,

@@ -48,7 +48,7 @@ export function executionPage(execution_id) {
               read("GET /api/executions/{execution_id}/result", { execution_id }, { everyMs: HOUR_MS }),
               (response) => dataCard("Result", dataOf(response, "result")),
             ),
-          details(run),
+          details(run, job.data),
           ownPayload
             ? dataCard("Payload", ownPayload, "Given to this execution only.")
             : loaded(job, (owner) => dataCard("Payload", dataOf(owner, "payload"), "The job's current payload.")),
@@ -58,8 +58,19 @@ export function executionPage(execution_id) {
   });
 }
 
-/** @param {Api.Execution} run */
-function details(run) {
+/**
+ * Says what has started an execution. The API's cause is SCHEDULE also for the first execution of a one-off job.
+ * @param {Api.Execution} run @param {Api.Job | undefined} job
+ */
+function startedBy({ cause, parent, step }, job) {
+  if (cause !== "SCHEDULE") return words(cause ?? "");
+  if (parent) return executionLink(parent.execution_id);
+  if (job?.type === "recurring") return "Schedule";
+  return job && (job.dependencies ? "Dependency" : step ? "Workflow" : "Its sender");
+}
+
+/** @param {Api.Execution} run @param {Api.Job | undefined} job */
+function details(run, job) {
   return card(
     "Details",
     undefined,
@@ -68,7 +79,7 @@ function details(run) {
       Fired: at(run.fire_time),
       Ended: hasEnded(run) && run.end_time && at(run.end_time),
       [run.waiting ? "Wait times out" : "Next attempt"]: run.retry_time && at(run.retry_time),
-      "Started by": words(run.cause ?? ""),
+      "Started by": startedBy(run, job),
       Handler: link(run.handler, "runs", { handler: run.handler }),
       Queue: queueLink(run.queue),
       "Replayed as": run.replayed_as && executionLink(run.replayed_as),

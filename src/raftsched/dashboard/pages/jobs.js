@@ -15,7 +15,7 @@ import { byName, chip, chosen, exactFilter, filter, filters, search } from "../u
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { graphLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
-import { badge, executionStatus } from "../ui/status.js";
+import { badge, hasEnded, runStatus } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 
@@ -117,15 +117,9 @@ function jobTable(jobs) {
       ({ job_id }) => job_id,
       (job) => ({
         name: link(jobName(job), `jobs/${job.job_id}`),
-        status: badge(
-          job.last_run && hasPlainStatus(job)
-            ? executionStatus({ status: job.last_run.outcome, attempt: job.last_run.attempt })
-            : job.status,
-        ),
+        status: badge(job.last_run && hasPlainStatus(job) ? runStatus(job.last_run) : job.status),
         detail: [job.namespace !== "default" && `${job.namespace} · `, scheduleName(job)],
-        time: job.next_run_at
-          ? ago(job.next_run_at)
-          : job.last_run && ago(job.last_run.end_time ?? job.last_run.scheduled_for),
+        time: job.next_run_at ? ago(job.next_run_at) : job.last_run && runTime(job.last_run),
       }),
     );
   return table(jobs, ({ job_id }) => job_id, [
@@ -145,12 +139,20 @@ function jobTable(jobs) {
   ]);
 }
 
+/**
+ * Shows when a run has ended, or else when it was due. In a retry or a wait, `end_time` is only the end of an attempt.
+ * @param {Api.Run} run
+ */
+const runTime = ({ outcome, end_time, scheduled_for }) =>
+  ago((hasEnded({ status: outcome }) && end_time) || scheduled_for);
+
 /** @param {Api.Run} run */
-function lastRun({ execution_id, outcome, attempt, end_time, scheduled_for, error }) {
+function lastRun(run) {
+  const { execution_id, error } = run;
   return h(
     "a.caption",
     { href: href(`runs/${execution_id}`), title: error || undefined },
-    badge(executionStatus({ status: outcome, attempt })),
-    h("span.detail", {}, ago(end_time ?? scheduled_for)),
+    badge(runStatus(run)),
+    h("span.detail", {}, runTime(run)),
   );
 }

@@ -7,7 +7,7 @@ import { duration, moment, ms, now } from "../lib/time.js";
 import { block, visible } from "../ui/data.js";
 import { card, code, empty } from "../ui/layout.js";
 import { errorLine } from "../ui/names.js";
-import { appearance, badge } from "../ui/status.js";
+import { appearance, badge, executionStatus } from "../ui/status.js";
 
 /** @param {Api.Execution} run */
 export function attempts(run) {
@@ -32,7 +32,8 @@ export function attempts(run) {
       {},
       all.map((attempt, position) => {
         const [startMs, endMs] = spans[position];
-        const outcome = attempt.outcome ?? run.status;
+        const isSuspended = run.waiting && position === all.length - 1;
+        const outcome = isSuspended ? executionStatus(run) : (attempt.outcome ?? run.status);
         // The execution stores a longer text of the newest error than the attempt does.
         const error = (attempt === lastFailure && run.error) || attempt.error;
         return h(

@@ -6,14 +6,17 @@ import { isPhone } from "../lib/screen.js";
 import { duration, ms, now } from "../lib/time.js";
 import { link } from "../ui/layout.js";
 import { errorLine, executionName, graphLink, inNamespace } from "../ui/names.js";
-import { badge, executionStatus } from "../ui/status.js";
+import { badge, executionStatus, hasEnded } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago, at } from "../ui/times.js";
 
-/** @param {Api.Execution} run */
+/**
+ * Returns the duration of the running or final attempt, or "" while the execution waits for a retry, children or a signal.
+ * @param {Api.Execution} run
+ */
 export function executionDuration({ status, lease_time, start_time, end_time }) {
   const start = start_time ?? lease_time;
-  const end = status === "RUNNING" || status === "LEASED" ? now() : end_time;
+  const end = status === "RUNNING" || status === "LEASED" ? now() : hasEnded({ status }) && end_time;
   return start && end ? duration(ms(end) - ms(start)) : "";
 }
 

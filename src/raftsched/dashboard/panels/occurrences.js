@@ -18,6 +18,12 @@ import { explainJob } from "./explanation.js";
 
 const CELLS = 40;
 const ROWS = 6;
+// A job with upstreams recurs if one of them does, which the API does not say. Only a one-off can have these statuses.
+const ONE_OFF_STATUSES = ["ACTIVE", "SUCCEEDED", "DEAD_LETTER", "UPSTREAM_FAILED", "NOT_NEEDED"];
+
+/** @param {Api.Job} job */
+const mayRecur = ({ type, dependencies, status }) =>
+  type === "recurring" || (!!dependencies && !ONE_OFF_STATUSES.includes(status ?? ""));
 
 /** @param {Api.Job} job */
 export function occurrenceRibbon(job) {
@@ -25,7 +31,7 @@ export function occurrenceRibbon(job) {
   const picker = control(asked ?? "", (day) => updateQuery({ day, time: undefined }), { id: "day", type: "date" });
   return card(
     "Occurrences",
-    [h("label", { for: "day" }, "Explain a day"), lastWeek(asked), picker],
+    (mayRecur(job) || asked) && [h("label", { for: "day" }, "Explain a day"), lastWeek(asked), picker],
     (time || selectedDay()) && explainJob(job.job_id, time ? { time } : { day: asked }),
     loaded(occurrences(job), ({ items }) =>
       items.length
@@ -91,7 +97,8 @@ function cell({ scheduled_for, last_scheduled_for, count: times, execution, skip
   const common = { key: `${time} ${execution?.execution_id}`, when: moment(time), times };
   if (execution) {
     const note =
-      executionNote(execution) || (execution.worker && `${executionDuration(execution)} on ${execution.worker}`);
+      executionNote(execution) ||
+      (execution.worker && `${executionDuration(execution) || "Last"} on ${execution.worker}`);
     return { ...common, status: executionStatus(execution), note, href: href(`runs/${execution.execution_id}`) };
   }
   const range = times > 1 ? ` (${plural(times, "time")}, until ${moment(last_scheduled_for ?? time)})` : "";

@@ -85,7 +85,14 @@ export function executionStatus({ status, attempt, waiting }) {
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
 }
 
-/** @param {Api.Execution} execution */
+/**
+ * Works like `executionStatus` for the summary of a run that a job carries.
+ * @param {Api.Run} run
+ */
+export const runStatus = ({ outcome, attempt, waits_for }) =>
+  waits_for ? `AWAITS_${waits_for.toUpperCase()}` : executionStatus({ status: outcome, attempt });
+
+/** @param {{status: string | null}} execution */
 export const hasEnded = ({ status }) => ["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "");
 
 /** @param {string} reason */

@@ -67,6 +67,8 @@ class JobRecord:
     # The job key, and the number of creates that the job stands for. Empty and 0 for a job without a key.
     key: str = ""
     sends: int = 0
+    # The wait in which the newest execution is suspended.
+    last_waiting: families.Wait | None = None
 
     @property
     def waits(self) -> bool:
@@ -221,6 +223,13 @@ def last_execution_row(view: View, job_row: bytes) -> bytes | None:
     return ExecutionReader(view).get(execution_key) if execution_key != keys.NO_EXECUTION else None
 
 
+def waiting_of_row(view: View, execution: int, execution_row: bytes) -> families.Wait | None:
+    """Returns the wait in which the execution is suspended. Only the row of a SNOOZED execution is decoded."""
+    if execution_row[rows.EXECUTION_STATUS] != ExecutionState.SNOOZED:
+        return None
+    return families.wait_under(view, execution, rows.ExecutionRow.unpack(execution_row).token)
+
+
 def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     return _record(JobRecord, view, job, job_row)
 
@@ -277,6 +286,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         key=key.text,
         sends=key.sends,
+        last_waiting=waiting_of_row(view, row.last_execution, last_row) if last_row else None,
         size_bytes=len(job_row) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )
 
