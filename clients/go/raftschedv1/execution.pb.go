@@ -417,8 +417,11 @@ type Execution struct {
 	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or
 	// its parent has handled the failure. Since 0.5.0.
 	SupersededReason string `protobuf:"bytes,33,opt,name=superseded_reason,json=supersededReason,proto3" json:"superseded_reason,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Like Job.payload_preview, for the payload that the execution runs with. Set only by ListExecutions and
+	// ListDeadLetters with `payload_previews`. Since 0.5.0.
+	PayloadPreview string `protobuf:"bytes,34,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -703,6 +706,13 @@ func (x *Execution) GetSupersededReason() string {
 	return ""
 }
 
+func (x *Execution) GetPayloadPreview() string {
+	if x != nil {
+		return x.PayloadPreview
+	}
+	return ""
+}
+
 // Describes the journal that ChildService.GetJournal lists.
 type JournalSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -934,7 +944,14 @@ type ExecutionFilter struct {
 	// level 3.
 	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
 	// Matches the executions of this job's direct children. Needs cluster level 4.
-	ParentJobId   uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
+	ParentJobId uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
+	// These three fields are those of JobFilter. The payload is the execution's own, if a trigger gave it one, and
+	// otherwise its job's present payload. Since 0.5.0.
+	Text string `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
+	// Since 0.5.0.
+	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
+	// Since 0.5.0.
+	Key           string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1079,6 +1096,27 @@ func (x *ExecutionFilter) GetParentJobId() uint64 {
 		return x.ParentJobId
 	}
 	return 0
+}
+
+func (x *ExecutionFilter) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetPayloadContains() string {
+	if x != nil {
+		return x.PayloadContains
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 type Attempt struct {
@@ -1328,12 +1366,14 @@ type ListExecutionsRequest struct {
 	// 0 for the executions of all jobs. `filter` must then be present, even if it is empty.
 	JobId uint64 `protobuf:"varint,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// 1–1,000; 100 when 0.
-	PageSize      uint32           `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string           `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Read          *ReadOptions     `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
-	Filter        *ExecutionFilter `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PageSize  uint32           `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string           `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read      *ReadOptions     `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	Filter    *ExecutionFilter `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Sets Execution.payload_preview. Since 0.5.0.
+	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListExecutionsRequest) Reset() {
@@ -1399,6 +1439,13 @@ func (x *ListExecutionsRequest) GetFilter() *ExecutionFilter {
 		return x.Filter
 	}
 	return nil
+}
+
+func (x *ListExecutionsRequest) GetPayloadPreviews() bool {
+	if x != nil {
+		return x.PayloadPreviews
+	}
+	return false
 }
 
 type ListExecutionsResponse struct {
@@ -1760,10 +1807,13 @@ type ListDeadLettersRequest struct {
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	// The filter's namespace may be set instead of `namespace`. To list all namespaces at once, use ListExecutions with
 	// the state DEAD_LETTER and `unresolved`.
-	Filter        *ExecutionFilter `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`
-	NewestFirst   bool             `protobuf:"varint,6,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Filter *ExecutionFilter `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`
+	// Implied by the filter's `text`, `payload_contains` and `key`.
+	NewestFirst bool `protobuf:"varint,6,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	// Sets Execution.payload_preview. Since 0.5.0.
+	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListDeadLettersRequest) Reset() {
@@ -1834,6 +1884,13 @@ func (x *ListDeadLettersRequest) GetFilter() *ExecutionFilter {
 func (x *ListDeadLettersRequest) GetNewestFirst() bool {
 	if x != nil {
 		return x.NewestFirst
+	}
+	return false
+}
+
+func (x *ListDeadLettersRequest) GetPayloadPreviews() bool {
+	if x != nil {
+		return x.PayloadPreviews
 	}
 	return false
 }
@@ -3417,7 +3474,7 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xae\v\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xd7\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -3464,7 +3521,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\bchildren\x18\x1e \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12/\n" +
 	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\x126\n" +
 	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
-	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\"D\n" +
+	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\x12'\n" +
+	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\"D\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\"b\n" +
@@ -3478,7 +3536,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"\xa2\x05\n" +
+	"reportTime\"\xf3\x05\n" +
 	"\x0fExecutionFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x1c.raftsched.v1.ExecutionStateR\x06states\x12\x18\n" +
@@ -3499,7 +3557,10 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"unresolved\x18\x0e \x01(\bR\n" +
 	"unresolved\x12!\n" +
 	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x12\"\n" +
-	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x1a9\n" +
+	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x12\x12\n" +
+	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
+	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
+	"\x03key\x18\x19 \x01(\tR\x03key\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
@@ -3527,7 +3588,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\apayload\x18\x03 \x01(\fH\x00R\apayload\x88\x01\x01\x12!\n" +
 	"\fcontent_type\x18\x04 \x01(\tR\vcontentTypeB\n" +
 	"\n" +
-	"\b_payload\"\xd0\x01\n" +
+	"\b_payload\"\xfb\x01\n" +
 	"\x15ListExecutionsRequest\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -3535,7 +3596,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12-\n" +
 	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x125\n" +
 	"\x06filter\x18\n" +
-	" \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\"\xc9\x01\n" +
+	" \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xc9\x01\n" +
 	"\x16ListExecutionsResponse\x127\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x17.raftsched.v1.ExecutionR\n" +
@@ -3565,7 +3627,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x03 \x01(\tR\ahandler\x12\x19\n" +
 	"\bjob_name\x18\x04 \x01(\tR\ajobName\x127\n" +
-	"\tdead_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadTime\"\xfb\x01\n" +
+	"\tdead_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadTime\"\xa6\x02\n" +
 	"\x16ListDeadLettersRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -3573,7 +3635,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12-\n" +
 	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x125\n" +
 	"\x06filter\x18\x05 \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\x12!\n" +
-	"\fnewest_first\x18\x06 \x01(\bR\vnewestFirst\"\xce\x01\n" +
+	"\fnewest_first\x18\x06 \x01(\bR\vnewestFirst\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xce\x01\n" +
 	"\x17ListDeadLettersResponse\x12;\n" +
 	"\fdead_letters\x18\x01 \x03(\v2\x18.raftsched.v1.DeadLetterR\vdeadLetters\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +

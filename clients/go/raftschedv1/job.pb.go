@@ -1008,6 +1008,10 @@ type Job struct {
 	Sends uint64 `protobuf:"varint,62,opt,name=sends,proto3" json:"sends,omitempty"`
 	// Output only. Only GetJob returns a payload above 256 KiB. Other calls leave it empty, and give its size here.
 	OmittedPayloadBytes uint32 `protobuf:"varint,64,opt,name=omitted_payload_bytes,json=omittedPayloadBytes,proto3" json:"omitted_payload_bytes,omitempty"`
+	// The payload's first 200 characters, with the escapes of JSON decoded, and then "…" if there are more. A binary
+	// payload shows as "(binary)" and its first bytes in hex. The text may contain control characters. Set only by
+	// ListJobs with `payload_previews`; ignored in requests. Since 0.5.0.
+	PayloadPreview string `protobuf:"bytes,65,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
 	// The average number of executions with this job's concurrency_key that are leased per second, as in
 	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
 	// Since 0.4.0.
@@ -1467,6 +1471,13 @@ func (x *Job) GetOmittedPayloadBytes() uint32 {
 		return x.OmittedPayloadBytes
 	}
 	return 0
+}
+
+func (x *Job) GetPayloadPreview() string {
+	if x != nil {
+		return x.PayloadPreview
+	}
+	return ""
 }
 
 func (x *Job) GetConcurrencyRatePerS() float64 {
@@ -3223,9 +3234,11 @@ type ListJobsRequest struct {
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	Order     JobOrder     `protobuf:"varint,10,opt,name=order,proto3,enum=raftsched.v1.JobOrder" json:"order,omitempty"`
 	// The maximum length of Job.recent_runs, up to 20.
-	RecentRuns    uint32 `protobuf:"varint,11,opt,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RecentRuns uint32 `protobuf:"varint,11,opt,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
+	// Sets Job.payload_preview. Since 0.5.0.
+	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListJobsRequest) Reset() {
@@ -3300,6 +3313,13 @@ func (x *ListJobsRequest) GetRecentRuns() uint32 {
 	return 0
 }
 
+func (x *ListJobsRequest) GetPayloadPreviews() bool {
+	if x != nil {
+		return x.PayloadPreviews
+	}
+	return false
+}
+
 // The progress of a list's scan; set on every page but the last. A scan ends its page after about 30 ms, so a page may
 // have fewer items than requested, or none, and still have a next_page_token.
 type SearchProgress struct {
@@ -3367,7 +3387,17 @@ type JobFilter struct {
 	// level 3.
 	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
 	// Matches the direct children of this job's executions. Needs cluster level 4.
-	ParentJobId   uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
+	ParentJobId uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
+	// A substring of the job's name, step title, handler, job key or payload, ignoring case. Up to 200 characters.
+	// The escapes in a JSON payload are decoded first. Blanks and double quotes next to ":", "=" and "," are ignored, and
+	// "=" equals ":", so order_id=4711 matches {"order_id": "4711"}.
+	// With this field or one of the next two, the default order is NEWEST, and a bulk action needs cluster level 5.
+	// Since 0.5.0.
+	Text string `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
+	// Like `text`, for the payload only. Since 0.5.0.
+	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
+	// The exact job key, also of a job that has finished. Since 0.5.0.
+	Key           string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3470,6 +3500,27 @@ func (x *JobFilter) GetParentJobId() uint64 {
 		return x.ParentJobId
 	}
 	return 0
+}
+
+func (x *JobFilter) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *JobFilter) GetPayloadContains() string {
+	if x != nil {
+		return x.PayloadContains
+	}
+	return ""
+}
+
+func (x *JobFilter) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 type ListJobsResponse struct {
@@ -4796,7 +4847,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\x15\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x15\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4870,7 +4921,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"if_running\x18< \x01(\x0e2\x17.raftsched.v1.IfRunningR\tifRunning\x126\n" +
 	"\tmax_delay\x18= \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x12\x14\n" +
 	"\x05sends\x18> \x01(\x04R\x05sends\x122\n" +
-	"\x15omitted_payload_bytes\x18@ \x01(\rR\x13omittedPayloadBytes\x123\n" +
+	"\x15omitted_payload_bytes\x18@ \x01(\rR\x13omittedPayloadBytes\x12'\n" +
+	"\x0fpayload_preview\x18A \x01(\tR\x0epayloadPreview\x123\n" +
 	"\x16concurrency_rate_per_s\x18? \x01(\x01R\x13concurrencyRatePerS\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -5006,7 +5058,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"K\n" +
 	"\x0eGetJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xfc\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xa7\x02\n" +
 	"\x0fListJobsRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.raftsched.v1.JobFilterR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -5016,9 +5068,10 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x05order\x18\n" +
 	" \x01(\x0e2\x16.raftsched.v1.JobOrderR\x05order\x12\x1f\n" +
 	"\vrecent_runs\x18\v \x01(\rR\n" +
-	"recentRuns\",\n" +
+	"recentRuns\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
-	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xc8\x03\n" +
+	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\x99\x04\n" +
 	"\tJobFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftsched.v1.JobStateR\x05state\x12\x18\n" +
@@ -5029,7 +5082,10 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\rlast_outcomes\x18\a \x03(\x0e2\x18.raftsched.v1.RunOutcomeR\flastOutcomes\x12\x1c\n" +
 	"\trecurring\x18\x14 \x01(\bR\trecurring\x12!\n" +
 	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x12\"\n" +
-	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x1a9\n" +
+	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x12\x12\n" +
+	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
+	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
+	"\x03key\x18\x19 \x01(\tR\x03key\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x01\n" +

@@ -29,7 +29,9 @@ from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
-from raftsched.state.queries.search.progress import Progress, take
+from raftsched.state.queries.pages import Page
+from raftsched.state.queries.search import contents
+from raftsched.state.queries.search.progress import Found, Progress, take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
@@ -38,7 +40,7 @@ from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # One page of a preview searches in up to PREVIEW_SLICES slices, each of about SLICE_COST microseconds. It yields to the
-# event loop between them.
+# event loop between them. A search in payloads spends the same budget in larger slices, on a thread.
 PREVIEW_SLICES = 60
 SLICE_COST = 4_000
 EXAMPLES = 10
@@ -47,8 +49,11 @@ EXAMPLES = 10
 MAX_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
-# These filter fields need cluster level 3. A node of an earlier release would ignore them, and match different items.
-_FILTERS_OF_LEVEL_3 = ("recurring", "search_steps")
+# The cluster level that a filter field needs. A leader of an earlier release would ignore it, and match other items.
+_LEVEL_OF_FILTER = {
+    **dict.fromkeys(("recurring", "search_steps"), levels.BULK_STEP_FILTERS),
+    **dict.fromkeys(contents.FIELDS, levels.BULK_CONTENT_FILTERS),
+}
 _LEASED = "an execution of the job was leased to a worker"
 # The message for an item that an action could not change, by kind of action. The state machine stores only an error's
 # reason code, not these texts, so changing them does not change the replicated state.
@@ -140,9 +145,12 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             position = min(position, newest_id)
         if action.HasField("due_jobs") and not place:
             response.due_jobs.CopyFrom(action.due_jobs)
-        for _ in range(PREVIEW_SLICES):
-            with self._core.store.read() as view:
-                page = take(_counted(view, action, position), limit=SLICE_COST, max_cost=SLICE_COST)
+        on_thread = bulk_search.reads_payloads(action)
+        for _ in range(PREVIEW_SLICES * SLICE_COST // bulk_search.THREAD_COST if on_thread else PREVIEW_SLICES):
+            if on_thread:
+                page = await asyncio.to_thread(self._preview_slice, action, position, bulk_search.THREAD_COST)
+            else:
+                page = self._preview_slice(action, position, SLICE_COST)
             response.count += len(page.items)
             examples = [item for item, _ in page.items[: EXAMPLES - len(response.example_ids)]]
             response.example_ids.extend(filter(None, examples))
@@ -215,6 +223,10 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         await self._gate.submit(cancel, context)
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
         return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
+
+    def _preview_slice(self, action: bulk_pb2.BulkAction, position: int, max_cost: int) -> Page[Found, int]:
+        with self._core.store.read() as view:
+            return take(_counted(view, action, position), limit=max_cost, max_cost=max_cost)
 
     def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction, fingerprint: bytes) -> None:
         """Sets `action.due_jobs`, unless the caller has set it.
@@ -329,10 +341,8 @@ def _check_states(action: bulk_pb2.BulkAction) -> None:
 def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
     """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
     for field, _ in getattr(action, _filter_field(action)).ListFields():
-        if field.name in _FILTERS_OF_LEVEL_3:
-            levels.require(
-                levels.BULK_STEP_FILTERS, level_of(view), field=f"action.{_filter_field(action)}.{field.name}"
-            )
+        if level := _LEVEL_OF_FILTER.get(field.name):
+            levels.require(level, level_of(view), field=f"action.{_filter_field(action)}.{field.name}")
     with _naming_fields_of(action):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))

@@ -18,7 +18,7 @@ from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile, interned_id
-from raftsched.state.queries.search import executions
+from raftsched.state.queries.search import contents, executions
 from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
@@ -61,12 +61,18 @@ class ExecutionListing:
             newest = _last_execution(view, wanted.job_id) if wanted.job_id else state.executions
         scan = executions.of_job if wanted.job_id else executions.newest_first
         workers: dict[int, str] = {}
+
+        def make(view: View, execution: int, execution_row: bytes) -> execution_pb2.Execution:
+            made = message(view, execution_record(view, execution, execution_row, workers))
+            if self._request.payload_previews:
+                made.payload_preview = contents.execution_preview(view, execution, execution_row)
+            return made
+
         page = SearchPage[execution_pb2.Execution, int](
-            lambda view, position: scan(view, wanted, position),
-            lambda view, execution, row: message(view, execution_record(view, execution, row, workers)),
-            limit=self._paging.limit,
+            lambda view, position: scan(view, wanted, position), make, limit=self._paging.limit
         )
-        following = await page.fill(store, self._paging.position or newest) or None
+        start = self._paging.position or newest
+        following = await page.fill(store, start, on_thread=contents.reads_payloads(wanted)) or None
         return execution_pb2.ListExecutionsResponse(
             executions=page.items,
             next_page_token=self._paging.token((following, wanted.job_id) if following and is_named else following),
@@ -83,7 +89,8 @@ class DeadLetterListing:
         check_namespace(namespace)
         if request.filter.namespace not in ("", namespace):
             raise InvalidField("differs from `namespace`; give only one of them", field="filter.namespace")
-        self._backwards = request.newest_first
+        self._backwards = request.newest_first or contents.is_used(request.filter)
+        self._has_previews = request.payload_previews
         listing = Listing.NEWEST_DEAD_LETTERS if self._backwards else Listing.DEAD_LETTERS
         self._paging = Paging(request, listing, namespace.encode() + canonical_bytes(request.filter))
 
@@ -93,13 +100,22 @@ class DeadLetterListing:
             wanted, index = resolved_execution_filter(view, self._filter), view.state().applied_index
             first_ms, last_ms = executions.dead_bounds_ms(view, namespace or 0)
         workers: dict[int, str] = {}
+
+        def make(view: View, execution: int, execution_row: bytes) -> execution_pb2.DeadLetter:
+            made = dead_letter_message(execution_record(view, execution, execution_row, workers))
+            if self._has_previews:
+                made.execution.payload_preview = contents.execution_preview(view, execution, execution_row)
+            return made
+
         page = SearchPage[execution_pb2.DeadLetter, tuple[int, int]](
             lambda view, after: executions.dead_letters(view, wanted, after, backwards=self._backwards),
-            lambda view, execution, row: dead_letter_message(execution_record(view, execution, row, workers)),
+            make,
             limit=self._paging.limit,
         )
         start_ms, end_ms = (last_ms + 1, first_ms - 1) if self._backwards else (first_ms, last_ms + 1)
-        following = await page.fill(store, self._paging.pair or (start_ms, 0))
+        following = await page.fill(
+            store, self._paging.pair or (start_ms, 0), on_thread=contents.reads_payloads(wanted)
+        )
         return execution_pb2.ListDeadLettersResponse(
             dead_letters=page.items,
             next_page_token=self._paging.token(following),
@@ -133,7 +149,8 @@ class FailureListing:
             limit=self._paging.limit,
             match_cost=FAILURE_COST + LOOKUP_COST,
         )
-        following = await page.fill(store, self._paging.position or state.executions) or None
+        start = self._paging.position or state.executions
+        following = await page.fill(store, start, on_thread=contents.reads_payloads(wanted)) or None
         for group, times_ms in self._groups.values():
             group.count = len(times_ms)
             group.first_time.CopyFrom(timestamp(min(times_ms)))

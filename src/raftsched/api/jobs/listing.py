@@ -11,7 +11,7 @@ from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import listed_record, waiting_of_row
 from raftsched.state.queries.occurrences import recent_runs
-from raftsched.state.queries.search import jobs
+from raftsched.state.queries.search import contents, jobs
 from raftsched.store.environment import Store, View
 from raftsched.store.files.prefetch import Prefetcher
 from raftsched.store.rows import SkippedRow
@@ -20,7 +20,6 @@ from raftsched.v1 import job_pb2
 MAX_RECENT_RUNS = 20
 _RUN_COST = 15
 _LISTINGS = {
-    job_pb2.JOB_ORDER_UNSPECIFIED: Listing.JOBS,
     job_pb2.JOB_ORDER_OLDEST: Listing.JOBS,
     job_pb2.JOB_ORDER_NEWEST: Listing.NEWEST_JOBS,
     job_pb2.JOB_ORDER_NEXT_RUN: Listing.JOBS_BY_NEXT_RUN,
@@ -32,27 +31,29 @@ class JobListing:
 
     def __init__(self, request: job_pb2.ListJobsRequest) -> None:
         check_job_filter(request.filter)
-        if request.order not in _LISTINGS:
+        if request.order and request.order not in _LISTINGS:
             raise InvalidField("must be OLDEST, NEWEST or NEXT_RUN", field="order")
         if request.recent_runs > MAX_RECENT_RUNS:
             raise InvalidField(
                 f"at most {MAX_RECENT_RUNS} are allowed", field="recent_runs", limit=str(MAX_RECENT_RUNS)
             )
         self._request = request
-        self._paging = Paging(request, _LISTINGS[request.order], canonical_bytes(request.filter))
+        is_search = contents.is_used(request.filter)
+        self._order = request.order or (job_pb2.JOB_ORDER_NEWEST if is_search else job_pb2.JOB_ORDER_OLDEST)
+        self._paging = Paging(request, _LISTINGS[self._order], canonical_bytes(request.filter))
         self._listed: set[int] = set()
 
     async def fetch_page(self, store: Store) -> job_pb2.ListJobsResponse:
         """Runs the search for one page. Raises UnknownName if the filter has an unknown namespace, queue or handler."""
         with store.read() as view:
             wanted, state = resolved_job_filter(view, self._request.filter), view.state()
-        gather = self._by_next_run if self._request.order == job_pb2.JOB_ORDER_NEXT_RUN else self._by_id
+        gather = self._by_next_run if self._order == job_pb2.JOB_ORDER_NEXT_RUN else self._by_id
         response = await gather(store, wanted, state.jobs)
         response.index = state.applied_index
         return response
 
     async def _by_id(self, store: Store, wanted: job_pb2.JobFilter, last_id: int) -> job_pb2.ListJobsResponse:
-        newest_first = self._request.order == job_pb2.JOB_ORDER_NEWEST
+        newest_first = self._order == job_pb2.JOB_ORDER_NEWEST
         start, end = (last_id + 1, 0) if newest_first else (0, last_id + 1)
         page = SearchPage[job_pb2.Job, int](
             lambda view, after_id: jobs.by_id(view, wanted, after_id, newest_first=newest_first),
@@ -61,7 +62,9 @@ class JobListing:
             match_cost=_RUN_COST * self._request.recent_runs,
         )
         with Prefetcher(store.path / "data.mdb").list_page("payloads") as listed:
-            following = await page.fill(store, self._paging.position or start)
+            following = await page.fill(
+                store, self._paging.position or start, on_thread=contents.reads_payloads(wanted)
+            )
             listed += (job.id for job in page.items if job.payload)
         return job_pb2.ListJobsResponse(
             jobs=page.items,
@@ -76,7 +79,7 @@ class JobListing:
             limit=self._paging.limit,
             match_cost=_RUN_COST * self._request.recent_runs,
         )
-        following = await page.fill(store, self._paging.pair or (0, 0))
+        following = await page.fill(store, self._paging.pair or (0, 0), on_thread=contents.reads_payloads(wanted))
         response = job_pb2.ListJobsResponse(jobs=page.items, next_page_token=self._paging.token(following))
         if following is None:
             return response
@@ -99,6 +102,8 @@ class JobListing:
         self._listed.add(job_id)
         record = listed_record(view, job_id, job_row)
         job = listed_job(record)
+        if self._request.payload_previews:
+            job.payload_preview = contents.job_preview(view, job_id)
         if self._request.recent_runs:
             for run in recent_runs(view, record, self._request.recent_runs):
                 waiting = None if isinstance(run, SkippedRow) else waiting_of_row(view, *run)

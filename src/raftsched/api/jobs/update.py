@@ -44,6 +44,7 @@ OUTPUT_ONLY = (
     "workflow_name",
     "step",
     "cron_words",
+    "payload_preview",
     "parent",
     "children",
     "sends",

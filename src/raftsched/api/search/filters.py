@@ -22,6 +22,7 @@ from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JobFilter, JobState
 
 ERROR_PART_MAX_LENGTH = 1_000
+PHRASE_MAX_LENGTH = 200
 _MAX_STATES = 100
 _GROUP_ID = re.compile(rf"[0-9a-f]{{{GROUP_ID_LENGTH}}}")
 
@@ -88,6 +89,10 @@ def _check_shared(wanted: JobFilter | ExecutionFilter) -> None:
         validate.check_queue(wanted.queue, "filter.queue")
     if wanted.name_contains:
         validate.check_job_name(wanted.name_contains, "filter.name_contains")
+    for field in ("text", "payload_contains"):
+        if len(getattr(wanted, field)) > PHRASE_MAX_LENGTH:
+            raise InvalidField(f"at most {PHRASE_MAX_LENGTH} characters are allowed", field=f"filter.{field}")
+    validate.check_text(wanted.key, limits.JOB_KEY_MAX_LENGTH, "filter.key")
     if len(wanted.labels) > limits.LABELS_MAX_COUNT:
         raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")
     for key, value in wanted.labels.items():

@@ -3,6 +3,8 @@
 The search proceeds in short slices, each in its own read transaction, and yields to the event loop between them. It
 therefore never delays worker heartbeats. A page that exhausts its budget ends early, possibly without items, and the
 client continues with the next page token.
+
+A search in payloads cannot keep its slices that short. Its page is a single slice, which runs on a thread.
 """
 
 import asyncio
@@ -13,7 +15,7 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
-from raftsched.state.queries.search.progress import Progress
+from raftsched.state.queries.search.progress import Found, Progress
 from raftsched.store.environment import Store, View
 from raftsched.v1 import job_pb2
 
@@ -58,18 +60,30 @@ class SearchPage(Generic[Item, Position]):
         self._ahead: deque[Progress[Position]] = deque()
         self._ahead_index = 0
 
-    async def fill(self, store: Store, position: Position) -> Position | None:
+    async def fill(self, store: Store, position: Position, *, on_thread: bool = False) -> Position | None:
         """Collects `items` from `position` on.
 
         Returns the position of the next page, or None if the search is complete.
         """
+        if on_thread:
+            return await asyncio.to_thread(self._fill_at_once, store, position)
         while True:
             with store.read() as view:
                 following = self._slice(view, position)
-            if following is None or self._is_full() or (self._cost >= PAGE_LEAST_COST and self._clock() >= self._end_s):
+            if following is None or self._has_ended():
                 return following
             position = following
             await asyncio.sleep(0)
+
+    def _fill_at_once(self, store: Store, start: Position) -> Position | None:
+        has_ended = False
+        with store.read() as view:
+            for position, cost, found in self._scan(view, start):
+                if has_ended:
+                    return position
+                self._add(view, cost, found)
+                has_ended = self._has_ended()
+        return None
 
     def _slice(self, view: View, start: Position) -> Position | None:
         """Scans from `start` until the slice's budget is used up. Returns the next position, or None at the end."""
@@ -80,14 +94,17 @@ class SearchPage(Generic[Item, Position]):
             if is_over:
                 self._read_ahead(progress, reports)
                 return position
-            self._cost += cost
-            if found is not None:
-                self._cost += self._match_cost
-                if (item := self._make(view, *found)) is not None:
-                    self.items.append(item)
-                    self._size_bytes += item.ByteSize()
+            self._add(view, cost, found)
             is_over = self._cost >= end_cost or self._clock() >= end_s or (found is not None and self._is_full())
         return None
+
+    def _add(self, view: View, cost: int, found: Found | None) -> None:
+        self._cost += cost
+        if found is not None:
+            self._cost += self._match_cost
+            if (item := self._make(view, *found)) is not None:
+                self.items.append(item)
+                self._size_bytes += item.ByteSize()
 
     def _reports(self, view: View, start: Position) -> Iterator[Progress[Position]]:
         """Yields the progress reports from `start` on: those in `_ahead`, and then those of a new scan."""
@@ -106,6 +123,9 @@ class SearchPage(Generic[Item, Position]):
         while wanted and cost < READ_AHEAD_COST and self._clock() < end_s and (progress := next(later, None)):
             self._ahead.append(progress)
             cost, wanted = cost + progress.cost, wanted - (progress.found is not None)
+
+    def _has_ended(self) -> bool:
+        return self._is_full() or (self._cost >= PAGE_LEAST_COST and self._clock() >= self._end_s)
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST

@@ -12,7 +12,7 @@ from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.backlogs import due_ranges
 from raftsched.state.queries.jobs import get_profile, jitter_of, last_execution_row
-from raftsched.state.queries.search import jobs
+from raftsched.state.queries.search import contents, jobs
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.progress import Progress
 from raftsched.store import keys, rows
@@ -50,7 +50,7 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     """
     wanted, due = action.executions, action.due_jobs
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
-    for field in ("namespace", "queue", "handler", "name_contains", "search_steps", "parent_job_id"):
+    for field in ("namespace", "queue", "handler", "name_contains", "search_steps", "parent_job_id", *contents.FIELDS):
         setattr(alike, field, getattr(wanted, field))
     matcher = ExecutionMatcher(view, wanted)
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):

@@ -18,7 +18,7 @@ from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.children import parent_of
 from raftsched.state.queries.jobs import derived_state, get_profile
-from raftsched.state.queries.search import executions, jobs
+from raftsched.state.queries.search import contents, executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher, JobMatcher
 from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
@@ -55,6 +55,12 @@ _HISTORY_COST = 2_000
 # The cost of starting a scan, and the factor by which the id windows of `_oldest_first` grow.
 _WINDOW_COST = 200
 _WINDOW_GROWTH = 4
+# The budget of one slice of a search in payloads, which runs on a thread. It covers several of the largest payloads.
+THREAD_COST = 20_000
+
+
+def reads_payloads(action: bulk_pb2.BulkAction) -> bool:
+    return contents.reads_payloads(action.jobs) or contents.reads_payloads(action.executions)
 
 
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
@@ -200,14 +206,15 @@ def _oldest_first(
     a window exceeds the limit or the budget.
     """
     items: dict[int, bytes] = {}
-    width = limit
+    # Each id may have a payload of megabytes.
+    width = first_width = 1 if reads_payloads(action) else limit
     while passed < action.newest_id and len(items) < limit and max_cost > 0:
         end = min(passed + width, action.newest_id)
         scan = _window(view, action, passed, end)
         # The ids are scanned in ranges (windows). The first window is read even if that exceeds `max_cost`, so that
         # every call makes progress.
-        page = take(scan, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
-        if page.next is not None and width > limit:
+        page = take(scan, limit=limit - len(items), max_cost=max_cost if width > first_width else sys.maxsize)
+        if page.next is not None and width > first_width:
             break
         items.update(reversed(page.items))
         passed, width, max_cost = end, width * _WINDOW_GROWTH, max_cost - page.examined - _WINDOW_COST

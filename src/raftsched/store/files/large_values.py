@@ -100,6 +100,11 @@ class LargeValueCursor:
             found[at] = self._cursor.get(key)
         return found
 
+    def get_small(self, wanted: Iterable[bytes], max_bytes: int) -> list[tuple[bytes, bytes | None]]:
+        """Returns (key, value) for the keys that exist. A value above `max_bytes` is not read, and given as None."""
+        set_key, value, current = self.set_key, self._cursor.value, self._current
+        return [(key, value() if current.size <= max_bytes else None) for key in wanted if set_key(key)]
+
     def getmulti(self, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         listed = list(wanted)
         return [(key, value) for key, value in zip(listed, self.get_each(listed), strict=True) if value is not None]

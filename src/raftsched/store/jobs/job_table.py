@@ -57,6 +57,12 @@ def get_definition(reader: Reader, packed_job: bytes) -> bytes | None:
     return stored if stored is None or stored[0] else _BLANK_HEAD + stored
 
 
+def get_definitions(reads: Reads, packed_jobs: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Like `get_definition`, for those of the jobs that exist."""
+    found = reads.get_many(reads.tables.jobs, packed_jobs)
+    return {packed_job: stored if stored[0] else _BLANK_HEAD + stored for packed_job, stored in found}
+
+
 def get_many(reads: Reads, packed_jobs: Iterable[bytes]) -> list[_Row]:
     """Returns (key, row) for the jobs that exist, in the requested order."""
     found = reads.get_many(reads.tables.jobs, packed_jobs)

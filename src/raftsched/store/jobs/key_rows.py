@@ -68,6 +68,13 @@ def digests_of(reads: Reads, packed_jobs: Iterable[bytes]) -> list[bytes]:
     return [value[:DIGEST_BYTES] for _, value in found]
 
 
+def texts_of(reads: Reads, packed_jobs: Iterable[bytes]) -> list[tuple[bytes, str]]:
+    """Returns (packed job, job key) for each of the jobs that has a key."""
+    suffix = keys.extra(b"", keys.EXTRA_KEY)
+    found = reads.get_many(reads.tables.extras, [packed_job + suffix for packed_job in packed_jobs])
+    return [(key[: keys.ID_BYTES], value[_HEAD.size :].decode()) for key, value in found]
+
+
 def unfinished_jobs(reader: Reader, namespace: str, handler: str, text: str) -> list[int]:
     """Returns the key's jobs, in running order."""
     jobs = reader.get(reader.tables.job_keys, digest(scope(namespace, handler), text))

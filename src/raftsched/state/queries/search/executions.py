@@ -180,7 +180,7 @@ class _Search:
         found, _ = self._reader.find(ids)
         found = found.where(matcher.may_match(found))
         self._window = _WIDE_WINDOW if found else _WIDEST_WINDOW
-        for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
+        for execution, execution_row in matcher.candidates(found):
             if matcher.candidate_matches(execution, execution_row):
                 self._window = _WINDOW
                 yield Progress(execution, matcher.take_cost(), (execution, execution_row))

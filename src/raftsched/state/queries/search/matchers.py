@@ -1,10 +1,13 @@
 """Evaluates job and execution filters on stored rows, and adds up the cost so that a search can bound its work."""
 
+from collections.abc import Iterable
+
 import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name
+from raftsched.state.queries.search import contents
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Mask
 from raftsched.store.environment import View
@@ -22,6 +25,8 @@ from raftsched.v1 import execution_pb2, job_pb2
 LOOKUP_COST = 3
 DECODE_COST = 6
 FAILURE_COST = 15
+# The cost of evaluating contents.FIELDS for a single row, apart from the bytes of its payload.
+_CONTENTS_COST = 20
 # Reading this much of large values costs 1.
 _BYTES_PER_COST = 1_024
 # Case folding is limited to Latin, Greek and Cyrillic letters, which fold alike in every Python version. Nodes may run
@@ -57,6 +62,7 @@ class _Matcher:
         self._labels = dict(wanted.labels)
         self._packed_labels = [rows.pack_job_tail("", [pair]) for pair in self._labels.items()]
         self._needs_tail = bool(self._name_part or self._labels)
+        self._contents = contents.Contents(view, wanted) if contents.is_used(wanted) else None
         self._parent = wanted.parent_job_id
         # A cached range of job ids that have one parent, and the id of that parent.
         self._siblings, self._parent_of_siblings = range(0), 0
@@ -122,6 +128,9 @@ class JobMatcher(_Matcher):
             jobs = [job for job in jobs if job[1].find(packed) >= 0]
         if self._names:
             jobs = [job for job in jobs if self._profiles.get(job[1][rows.JOB_PROFILE], True)]
+        if self._contents:
+            self.cost += len(jobs)
+            jobs = self._contents.candidate_jobs(jobs)
         return jobs
 
     def matches(self, packed_job: bytes, job_row: bytes) -> bool:
@@ -133,7 +142,12 @@ class JobMatcher(_Matcher):
             and (not self._only_recurring or self._recurs(packed_job, job_row))
             and (not self._state or self._state_matches(job_row))
             and (not self._last_outcomes or self._outcome_matches(job_row))
+            and (not self._contents or self._has_contents(self._contents, packed_job, job_row))
         )
+
+    def _has_contents(self, wanted: contents.Contents, packed_job: bytes, job_row: bytes) -> bool:
+        self.cost += _CONTENTS_COST
+        return wanted.job_matches(packed_job, job_row)
 
     def _recurs(self, packed_job: bytes, job_row: bytes) -> bool:
         self.cost += LOOKUP_COST
@@ -202,6 +216,14 @@ class ExecutionMatcher(_Matcher):
             may_match[may_match.nonzero()] = matching[profiles.searchsorted(of_each)]
         return may_match
 
+    def candidates(self, found: ExecutionBatch) -> Iterable[tuple[int, bytes]]:
+        """Returns the (id, row) pairs, in reverse order, of the executions that batched reads cannot rule out."""
+        pairs = zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True)
+        if not self._contents:
+            return pairs
+        self.cost += LOOKUP_COST * len(found)
+        return self._contents.candidate_executions(list(pairs))
+
     def matches(self, execution: int, execution_row: bytes) -> bool:
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
@@ -219,7 +241,12 @@ class ExecutionMatcher(_Matcher):
             and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_error or self._error_matches(execution, execution_row))
+            and (not self._contents or self._has_contents(self._contents, execution, execution_row))
         )
+
+    def _has_contents(self, wanted: contents.Contents, execution: int, execution_row: bytes) -> bool:
+        self.cost += _CONTENTS_COST
+        return wanted.execution_matches(execution, execution_row)
 
     def _job_matches(self, packed_job: bytes) -> bool:
         self.cost += LOOKUP_COST

@@ -1,0 +1,157 @@
+"""Evaluates the filter fields by which a sender finds its job: `text`, `payload_contains` and `key`.
+
+A payload may have megabytes, and a search cannot stop within one. So a search for which `reads_payloads` is true must
+run neither on the core thread nor on the event loop.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import count, takewhile
+
+from raftsched.model import payload_text
+from raftsched.state.queries.jobs import get_profile
+from raftsched.store import keys, rows
+from raftsched.store.environment import Table, View
+from raftsched.store.files import large_values
+from raftsched.store.jobs import job_table, key_rows, movable_payloads
+from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
+from raftsched.v1 import execution_pb2, job_pb2
+
+Filter = job_pb2.JobFilter | execution_pb2.ExecutionFilter
+
+FIELDS = ("text", "payload_contains", "key")
+# Payloads up to this size are read in batches. A larger one is read on its own, in parts.
+_SMALL_BYTES = 2_048
+_PART_BYTES = 16_384
+
+
+def is_used(wanted: Filter) -> bool:
+    return bool(wanted.key) or reads_payloads(wanted)
+
+
+def reads_payloads(wanted: Filter) -> bool:
+    return bool(wanted.text or wanted.payload_contains)
+
+
+def job_preview(view: View, job: int) -> str:
+    return _preview(view, view.tables.payloads, keys.pack_id(job))
+
+
+def execution_preview(view: View, execution: int, execution_row: bytes) -> str:
+    """Returns the preview of the payload that the execution runs with."""
+    return _preview(view, *_place_of_payload(view, execution, execution_row))
+
+
+def _preview(view: View, table: Table, key: bytes) -> str:
+    return payload_text.preview(view.get_part(table, key, 0, payload_text.PREVIEW_BYTES) or b"")
+
+
+def _place_of_payload(view: View, execution: int, execution_row: bytes) -> tuple[Table, bytes]:
+    if execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
+        return view.tables.execution_payloads, movable_payloads.key_of(view, keys.pack_id(execution))
+    return view.tables.payloads, execution_row[rows.EXECUTION_JOB]
+
+
+class Contents:
+    """Evaluates the FIELDS of one filter. It caches its lookups, so it must not be used after the store has changed.
+
+    What it reads of payloads counts in `View.read_bytes`, and so towards the cost of the search.
+    """
+
+    def __init__(self, view: View, wanted: Filter) -> None:
+        self._view, self._key = view, wanted.key
+        self._text = payload_text.phrase_of(wanted.text) if wanted.text else None
+        self._part = payload_text.phrase_of(wanted.payload_contains) if wanted.payload_contains else None
+        # Whether `text` is in the handler, by profile, and whether a phrase is in a payload, by its table and key.
+        self._in_handler: dict[bytes, bool] = {}
+        self._in_payload: dict[tuple[payload_text.Phrase, Table, bytes], bool] = {}
+        # A range of job ids that belong to no workflow.
+        self._no_steps = range(0)
+
+    def candidate_jobs(self, found: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Returns the (key, row) pairs that batched reads cannot rule out, such as all jobs with a large payload."""
+        jobs = self._candidates(dict(found))
+        return [(job, row) for job, row in found if job in jobs or self._is_in_handler(row[rows.JOB_PROFILE])]
+
+    def candidate_executions(self, found: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
+        """Like `candidate_jobs`, for (id, row) pairs. An execution with its own payload is always a candidate."""
+        jobs = {row[rows.EXECUTION_JOB] for _, row in found}
+        candidates = self._candidates(job_table.get_definitions(self._view, sorted(jobs)))
+        return [
+            (execution, row)
+            for execution, row in found
+            if row[rows.EXECUTION_JOB] in candidates
+            or row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+            or self._is_in_handler(row[rows.EXECUTION_PROFILE])
+        ]
+
+    def job_matches(self, packed_job: bytes, job_row: bytes) -> bool:
+        return self._matches(packed_job, job_row, job_row[rows.JOB_PROFILE], (self._view.tables.payloads, packed_job))
+
+    def execution_matches(self, execution: int, execution_row: bytes) -> bool:
+        packed_job, profile = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE]
+        job_row = job_table.get_definition(self._view, packed_job)
+        place = _place_of_payload(self._view, execution, execution_row)
+        return job_row is not None and self._matches(packed_job, job_row, profile, place)
+
+    def _candidates(self, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
+        """Returns the jobs that may match by anything but their handler."""
+        jobs = self._with_key(job_rows)
+        if self._part:
+            jobs = self._with_phrase(self._part, jobs)
+        if self._text:
+            jobs = self._with_phrase(self._text, jobs) | self._titled(self._text, {job: job_rows[job] for job in jobs})
+        return set(jobs)
+
+    def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, payload: tuple[Table, bytes]) -> bool:
+        if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, *payload)):
+            return False
+        return (
+            self._text is None
+            or self._is_in_handler(profile)
+            or bool(self._titled(self._text, {packed_job: job_row}))
+            or self._is_in_payload(self._text, *payload)
+        )
+
+    def _with_key(self, jobs: Collection[bytes]) -> Collection[bytes]:
+        if not self._key:
+            return jobs
+        return [job for job, key in key_rows.texts_of(self._view, jobs) if key == self._key]
+
+    def _with_phrase(self, phrase: payload_text.Phrase, jobs: Iterable[bytes]) -> set[bytes]:
+        """Returns the jobs whose payload has the phrase, or is not small."""
+        found = large_values.of(self._view.cursor(self._view.tables.payloads)).get_small(jobs, _SMALL_BYTES)
+        self._view.read_bytes += sum([len(payload) for _, payload in found if payload])
+        is_in = phrase.is_in_payload
+        return {job for job, payload in found if payload is None or is_in(payload)}
+
+    def _titled(self, text: payload_text.Phrase, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
+        """Returns the jobs that have the text in their key, name or step title."""
+        found = {job for job, key in key_rows.texts_of(self._view, job_rows) if text.is_in(key)}
+        for job, job_row in job_rows.items():
+            is_named = job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
+            if (is_named and text.is_in(rows.job_name(job_row))) or self._is_in_step_title(text, job):
+                found.add(job)
+        return found
+
+    def _is_in_step_title(self, text: payload_text.Phrase, packed_job: bytes) -> bool:
+        if (job := keys.unpack_id(packed_job)) in self._no_steps:
+            return False
+        if (step := step_name(self._view, job)) is None:
+            self._no_steps = jobs_between_workflows(self._view, job)
+            return False
+        return text.is_in(step.title) or text.is_in(step.title.replace(" / ", "/"))
+
+    def _is_in_handler(self, profile: bytes) -> bool:
+        if (known := self._in_handler.get(profile)) is None:
+            known = self._text is not None and self._text.is_in(get_profile(self._view, profile).handler)
+            self._in_handler[profile] = known
+        return known
+
+    def _is_in_payload(self, phrase: payload_text.Phrase, table: Table, key: bytes) -> bool:
+        if (known := self._in_payload.get((phrase, table, key))) is None:
+            known = self._in_payload[phrase, table, key] = phrase.is_in_parts(self._parts(table, key))
+        return known
+
+    def _parts(self, table: Table, key: bytes) -> Iterator[bytes]:
+        starts = count(0, _PART_BYTES)
+        return takewhile(bool, (self._view.get_part(table, key, at, at + _PART_BYTES) or b"" for at in starts))
