@@ -19,6 +19,7 @@ FURTHER_TESTS = {
     "README.md": ("unit/test_docs_examples.py",),
     "bench/": ("*/test_bench_*.py",),
     "clients/": ("conformance",),
+    "clients/python/": ("unit/test_client_package.py", "cluster/test_client_distribution.py"),
     "cluster/": ("containers",),
     "docs/": ("unit/test_docs_*.py",),
     "examples/": ("unit/test_docs_examples.py",),

@@ -1,5 +1,5 @@
 """The installed version."""
 
-from importlib.metadata import version
+from raftsched.installation import CLIENT, SERVER, version_of
 
-VERSION = version("raftsched")
+VERSION = version_of(SERVER) or version_of(CLIENT) or "unknown"

@@ -12,10 +12,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from packaging.requirements import Requirement
 
 from tests.cluster.harness import Cluster, Machine
-from tests.released.releases import ROOT, install, output_of
+from tests.released.releases import ROOT, install, lowest, output_of
 
 PROGRAM = """
 import sys, threading
@@ -68,12 +67,6 @@ for package in ("raftsched.api", "raftsched.cli"):
     for found in pkgutil.walk_packages(importlib.import_module(package).__path__, package + "."):
         importlib.import_module(found.name)
 """
-
-
-def lowest(requirement: str) -> str:
-    wanted = Requirement(requirement)
-    (version,) = (bound.version for bound in wanted.specifier if bound.operator in (">=", "=="))
-    return f"{wanted.name}=={version}"
 
 
 @pytest.fixture(scope="module")

@@ -15,6 +15,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from packaging.requirements import Requirement
+
 from raftsched.model.levels import RELEASE_OF_LEVEL
 from tests.released.golden import Log
 
@@ -82,6 +84,13 @@ def install(venv: Path, *wanted: object) -> None:
     """Creates a virtual environment without pip, and installs `wanted` into it. Modules are compiled on first use."""
     output_of(sys.executable, "-m", "venv", "--clear", "--without-pip", venv)
     output_of(sys.executable, "-m", "uv", "pip", "install", "--python", venv, *wanted)
+
+
+def lowest(requirement: str) -> str:
+    """Pins a requirement to its floor."""
+    wanted = Requirement(requirement)
+    (version,) = (bound.version for bound in wanted.specifier if bound.operator in (">=", "=="))
+    return f"{wanted.name}=={version}"
 
 
 def pip_of(venv: Path) -> tuple[object, ...]:

@@ -111,7 +111,7 @@ def objection(layer: str, name: str) -> str | None:
     parts = name.split(".")
     if layer in PURE_LAYERS and parts[0] in NOT_IN_PURE_LAYERS:
         return f"{layer}/ is pure"
-    shared = {"v1", "access_tokens", "descriptors", "masking", "pki", "process_one", "saved_text"}
+    shared = {"v1", "access_tokens", "descriptors", "installation", "masking", "pki", "process_one", "saved_text"}
     if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {*shared, layer}:
         return None
     if layer == "client":

@@ -10,6 +10,8 @@ from typing import Any, cast
 import click
 
 from raftsched.cli.printing.escapes import escape_missing_characters
+from raftsched.cli.printing.exit_codes import exit_on_failure
+from raftsched.installation import NotInstalled, require_server
 from raftsched.model.job_settings import Topic
 
 # The help headings of options that are not a TopicOption. Such an option goes under the first heading that lists a
@@ -20,6 +22,8 @@ _FLAGS = {
     Topic.QUEUEING: "key if-waiting if-running max-delay",
 }
 _GENERAL = "Options"
+# The commands of raftsched-client. All others need the server.
+_WITHOUT_SERVER = {"worker"}
 
 
 class TopicOption(click.Option):
@@ -50,6 +54,21 @@ def _section_of(option: click.Option) -> str:
     return next((topic for topic, starts in _FLAGS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
 
 
+class _Unavailable(click.Command):
+    """Stands in for a command that needs the server. Whatever its arguments are, it says why it cannot run."""
+
+    def __init__(self, name: str, reason: NotInstalled) -> None:
+        super().__init__(name, short_help="Needs the server; run it to see what to install.")
+        self._reason = reason
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # Tab completion parses resiliently, and must print no error.
+        if ctx.resilient_parsing:
+            return []
+        with exit_on_failure(as_json="--json" in args or bool(ctx.find_root().params.get("as_json"))):
+            raise self._reason
+
+
 class _Commands(MutableMapping[str, click.Command]):
     """Maps names to commands, and imports each on first use, so that one command does not load the others' code."""
 
@@ -60,7 +79,13 @@ class _Commands(MutableMapping[str, click.Command]):
 
     def __getitem__(self, name: str) -> click.Command:
         if name not in self._loaded:
-            command, *subcommands = map(_load, self.locations[name])
+            locations = self.locations[name]
+            try:
+                if name not in _WITHOUT_SERVER:
+                    require_server(f"`raftsched {name}`")
+            except NotInstalled as reason:
+                return _Unavailable(name, reason)
+            command, *subcommands = map(_load, locations)
             for subcommand in subcommands:
                 assert isinstance(command, click.Group)
                 command.add_command(subcommand)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+import raftsched
 from raftsched.cli.connection import Connection, connection_options, tls_paths
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.parsing.input_warnings import print_warnings
@@ -18,13 +19,27 @@ from raftsched.model.id_or_name import BY
 _PATH = HomePath(path_type=Path)
 
 
+def _print_version(context: click.Context, _option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        click.echo(f"raftsched, version {raftsched.__version__}")
+        context.exit()
+
+
 @click.group(
     "raftsched",
     cls=MainGroup,
     epilog=EXIT_CODES_TABLE,
     context_settings={"max_content_width": 110, "help_option_names": ["-h", "--help"]},
 )
-@click.version_option(None, "-V", "--version", package_name="raftsched", prog_name="raftsched")
+@click.option(
+    "-V",
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Show the version and exit.",
+)
 @functools.partial(connection_options, envvar="RAFTSCHED_NODES")
 @click.option(
     "--tls-certificate",

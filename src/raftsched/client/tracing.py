@@ -4,6 +4,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from raftsched.installation import needing_extra
+
 if TYPE_CHECKING:
     from raftsched.client.spans import Spans
 
@@ -20,12 +22,10 @@ def enable_tracing(*, export: bool = False) -> None:
     Raises ImportError unless raftsched is installed with its `otel` extra.
     """
     global spans
-    try:
+    with needing_extra("tracing", "otel"):
         from raftsched.client.spans import Spans
 
         spans = Spans(exports=export)
-    except ModuleNotFoundError as error:
-        raise ImportError(f"traces need {error.name}: install raftsched with its extra, as in '.[otel]'") from error
 
 
 def trace_headers() -> dict[str, str]:

@@ -4,7 +4,6 @@ Each `check_` function tests one property, and raises UnusableFile if the certif
 """
 
 import ssl
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING
@@ -40,7 +39,7 @@ def check_leaf(pair: KeyPair, *, as_client: bool = False) -> None:
     try:
         _verify(pair, pair.leaf, as_client=as_client)
     except ssl.SSLError as error:
-        code, leaf = getattr(error, "verify_code", None), _parsed(pair)
+        code, leaf = getattr(error, "verify_code", None), parsed_leaf(pair)
         if code == _EXPIRED and leaf:
             cause, what = "expired", f"expired on {leaf.not_valid_after_utc:%Y-%m-%d at %H:%M} UTC"
         elif code == _NOT_YET_VALID and leaf:
@@ -63,7 +62,7 @@ def check_issuer(pair: KeyPair, bundle: Bundle, *, as_client: bool = False) -> N
 def check_known_issuer(pair: KeyPair, bundle: Bundle | None) -> None:
     """Checks that the chain leads to a CA that the system trusts, or to one in the bundle."""
     try:
-        shake_hands(_presenting(pair), _public_client())
+        shake_hands(presenting(pair), _public_client())
     except ssl.SSLError as error:
         if bundle is None:
             raise _no_chain(pair, "a CA that this system trusts", error) from None
@@ -75,38 +74,9 @@ def _no_chain(pair: KeyPair, ca: str, error: ssl.SSLError) -> UnusableFile:
     return UnusableFile(pair.path, "issuer", f"{pair.path} has no valid chain to {ca} ({reason_of(error)}): {why}")
 
 
-def check_host(pair: KeyPair, hosts: Sequence[str]) -> None:
-    """Checks that a client accepts the certificate for at least one of the hosts."""
-    server, client = _presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trust(client, pair.leaf)
-    for host in hosts:
-        # ValueError is raised for a malformed host name, which no certificate can match.
-        with suppress(ssl.SSLError, ValueError):
-            shake_hands(server, client, host.removesuffix(".").replace("*", "any"))
-            return
-    named = ", ".join(hosts_of(pair)) or "no host"
-    raise UnusableFile(pair.path, "host", f"{pair.path} is not valid for {' or '.join(hosts)}; it names {named}")
-
-
-def hosts_of(pair: KeyPair) -> list[str]:
-    """Returns the hosts among the leaf's subject alternative names, or else its common name."""
-    from cryptography import x509
-
-    if (leaf := _parsed(pair)) is None:
-        return []
-    try:
-        extensions = [one.value for one in leaf.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
-        hosts = [name for names in extensions for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
-        common_names = leaf.subject.get_attributes_for_oid(x509.OID_COMMON_NAME)
-    except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
-        # The hosts stay unknown. That is no error, because OpenSSL may accept a certificate that this parser rejects.
-        return []
-    return [str(name.value) for name in hosts] or [str(name.value) for name in common_names]
-
-
 def _verify(pair: KeyPair, trusted: bytes, *, as_client: bool = False) -> None:
     """Presents the pair in a handshake whose other end trusts `trusted` and ignores host names. Raises ssl.SSLError."""
-    server, client = _presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server, client = presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
     if as_client:
         present(client, pair.chain, pair.key)
@@ -115,7 +85,8 @@ def _verify(pair: KeyPair, trusted: bytes, *, as_client: bool = False) -> None:
     shake_hands(server, client)
 
 
-def _presenting(pair: KeyPair) -> ssl.SSLContext:
+def presenting(pair: KeyPair) -> ssl.SSLContext:
+    """Returns the context of a server that presents the pair."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.num_tickets = 0
     present(server, pair.chain, pair.key)
@@ -130,11 +101,13 @@ def _public_client() -> ssl.SSLContext:
     return client
 
 
-def _parsed(pair: KeyPair) -> "x509.Certificate | None":
-    """Returns the parsed leaf, or None if only OpenSSL's more lenient parser accepts it."""
-    # The import is lazy, because a client needs it only to explain a failure.
-    from cryptography import x509
-
+def parsed_leaf(pair: KeyPair) -> "x509.Certificate | None":
+    """Returns the parsed leaf, or None if only OpenSSL's more lenient parser accepts it, or the parser is missing."""
+    # A client uses the library only to add a date to a failure's message, so raftsched-client does not depend on it.
+    try:
+        from cryptography import x509
+    except ModuleNotFoundError:
+        return None
     try:
         return x509.load_pem_x509_certificate(pair.leaf)
     except (ValueError, x509.InvalidVersion):

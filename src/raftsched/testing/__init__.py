@@ -5,7 +5,11 @@
 `attempts.py` calls the handlers. `real_time.py` keeps their timers running under freezegun.
 """
 
-from raftsched.testing.attempts import HandlerFailed, Ran
-from raftsched.testing.cluster import LocalCluster
+from raftsched.installation import require_server
+
+require_server("raftsched.testing")
+
+from raftsched.testing.attempts import HandlerFailed, Ran  # noqa: E402
+from raftsched.testing.cluster import LocalCluster  # noqa: E402
 
 __all__ = ["HandlerFailed", "LocalCluster", "Ran"]

@@ -14,6 +14,7 @@ import click
 from raftsched import masking
 from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
+from raftsched.installation import NotInstalled
 
 OK = 0
 ERROR = 1
@@ -201,10 +202,12 @@ def print_and_exit(failure: Failure, *, as_json: bool) -> NoReturn:
 
 @contextmanager
 def exit_on_failure(*, as_json: bool, nodes: Sequence[str] = ()) -> Iterator[None]:
-    """Catches a Failure or an SDK error, prints it, and exits with its code. `nodes` are the addresses in use."""
+    """Prints a Failure, an SDK error or NotInstalled, and exits with its code. `nodes` are the addresses in use."""
     try:
         yield
     except errors.RaftschedError as error:
         print_and_exit(failure_of(error, nodes), as_json=as_json)
+    except NotInstalled as error:
+        print_and_exit(Failure(str(error), exit_code=USAGE), as_json=as_json)
     except Failure as failure:
         print_and_exit(failure, as_json=as_json)

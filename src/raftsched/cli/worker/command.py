@@ -21,6 +21,7 @@ from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
 from raftsched.client.worker.signals import surviving_sighup
+from raftsched.installation import needing_extra
 from raftsched.logs import LOG_FORMATS, LOG_LEVELS, event_formatter
 
 # Each shell command is a process, so the default concurrency is much lower than for coroutines.
@@ -185,7 +186,7 @@ def worker(
         else:
             app = _shell_worker(connection) if shell else _load(application or "")
         if trace:
-            _trace()
+            enable_tracing(export=True)
         if connection.nodes:
             app.addresses = connection.nodes
         if connection.tls:
@@ -217,13 +218,6 @@ def _register_schedules(app: Worker) -> None:
     app._check_for_serving()
     lines = [f"{effect.name}: {effect.outcome.lower().replace('_', ' ')}" for effect in app.register_schedules()]
     click.echo("\n".join(lines) or "the application has no schedules")
-
-
-def _trace() -> None:
-    try:
-        enable_tracing(export=True)
-    except ImportError as error:
-        raise Failure(f"--trace: {error}", exit_code=USAGE) from error
 
 
 def _if_given(option: str, value: str) -> str | None:
@@ -273,7 +267,8 @@ def _http_worker(
     connection: Connection, url: str, handlers: tuple[str, ...], headers: tuple[str, ...], timeout_ms: int | None
 ) -> Worker:
     # Imported here so that other workers start without loading aiohttp.
-    from raftsched.cli.worker.http_worker import HttpWorker
+    with needing_extra("--http", "http"):
+        from raftsched.cli.worker.http_worker import HttpWorker
 
     return HttpWorker(
         connection.addresses,

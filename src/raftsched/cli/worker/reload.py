@@ -15,6 +15,8 @@ from types import FrameType
 
 import click
 
+from raftsched.installation import needing_extra
+
 # Changes are debounced for this long, since saving in an editor or a git checkout writes several times.
 _DEBOUNCE_MS = 400
 # Before a restart, running handlers get this long to finish. The process then gets the same time again to exit.
@@ -32,7 +34,8 @@ def run_reloading(command: Sequence[str]) -> int:
     The signal is forwarded as SIGTERM. If the child exits by itself, it is started again at the next change.
     """
     # Imported here so that other commands start faster.
-    from watchfiles import PythonFilter, watch
+    with needing_extra("--reload", "reload"):
+        from watchfiles import PythonFilter, watch
 
     stop = threading.Event()
     child = _Child(command)

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 
 import grpc
 
+from raftsched.node.credentials.hosts import hosts_of
 from raftsched.node.credentials.loaded import NodeTls
 from raftsched.pki import handshake
 from raftsched.pki.pem import UnusableFile
@@ -33,7 +34,7 @@ def check_grpc(tls: NodeTls, own_host: str) -> None:
     caller_key, caller = _self_signed()
     serving = grpc.ssl_server_credentials([(pair.key, pair.chain)], tls.bundle.pem + caller, require_client_auth=True)
     options = [
-        ("grpc.ssl_target_name_override", [*handshake.hosts_of(pair), own_host][0].replace("*", "any")),
+        ("grpc.ssl_target_name_override", [*hosts_of(pair), own_host][0].replace("*", "any")),
         ("grpc.enable_http_proxy", 0),
         ("grpc.use_local_subchannel_pool", 1),
     ]

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.expiry import read_certificates
 from raftsched.node.credentials.grpc_handshake import check_grpc
+from raftsched.node.credentials.hosts import check_host, hosts_of
 from raftsched.node.credentials.loaded import HttpTls, NodeTls
 from raftsched.node.credentials.watched import Watched, as_problem
 from raftsched.pki import handshake
@@ -109,7 +110,7 @@ def node_checks(config: NodeConfig, in_use: NodeTls, *, serves_peers: bool) -> l
         Check(lambda tls: handshake.check_leaf(tls.pair)),
         Check(lambda tls: _check_bundle(tls.bundle), in_use.files.require_client_certificate),
         Check(check_issuer, has_peers),
-        Check(lambda tls: handshake.check_host(tls.pair, [host]), has_peers),
+        Check(lambda tls: check_host(tls.pair, [host]), has_peers),
         Check(lambda tls: _check_keeps_a_host(tls.pair, in_use.pair, host), is_required=False),
     ]
     if serves_peers:
@@ -123,7 +124,7 @@ def https_checks(config: NodeConfig, in_use: HttpTls, bundle: Bundle | None) -> 
     return [
         Check(lambda https: handshake.check_leaf(https.pair)),
         Check(lambda https: handshake.check_known_issuer(https.pair, bundle), is_required=False),
-        Check(lambda https: handshake.check_host(https.pair, [host]), is_required=False),
+        Check(lambda https: check_host(https.pair, [host]), is_required=False),
         Check(lambda https: _check_keeps_a_host(https.pair, in_use.pair, host), is_required=False),
     ]
 
@@ -138,7 +139,7 @@ def _check_keeps_a_host(pair: KeyPair, in_use: KeyPair, own_host: str) -> None:
     That catches a certificate that was meant for another server, even if the node's settings lack the host name that
     clients use.
     """
-    handshake.check_host(pair, list(dict.fromkeys([*handshake.hosts_of(in_use), own_host])))
+    check_host(pair, list(dict.fromkeys([*hosts_of(in_use), own_host])))
 
 
 def _check_bundle(bundle: Bundle) -> None:

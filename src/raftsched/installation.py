@@ -1,0 +1,60 @@
+"""Finds out which distribution is installed, and says what to install for a feature that is missing.
+
+`raftsched` has all files of this package. `raftsched-client`, which clients/python builds, has those that an
+application needs. If both are installed, the later installation has overwritten the files that they share.
+"""
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
+
+SERVER = "raftsched"
+CLIENT = "raftsched-client"
+
+
+class NotInstalled(ImportError):
+    """A feature cannot run in this installation. The message says what to install."""
+
+
+@cache
+def version_of(distribution: str) -> str | None:
+    """Returns None if the distribution is not installed."""
+    # The import is lazy, so that a worker starts without it.
+    from importlib import metadata
+
+    try:
+        return metadata.version(distribution)
+    except metadata.PackageNotFoundError:
+        return None
+
+
+def require_server(feature: str) -> None:
+    """Raises NotInstalled unless the server's code can run here. Call it before importing any of that code."""
+    server, client = version_of(SERVER), version_of(CLIENT)
+    if sys.platform == "win32":
+        raise NotInstalled(
+            f"{feature} needs the server, which does not run on Windows: install {SERVER} in WSL or in a container"
+        )
+    if client and not server:
+        raise NotInstalled(
+            f"{feature} needs the server, and only {CLIENT} is installed: install {SERVER} {client} too, as in "
+            "pip install /path/to/the/clone"
+        )
+    if client and client != server:
+        raise NotInstalled(
+            f"{feature} cannot run, because {SERVER} {server} and {CLIENT} {client} have overwritten each other's "
+            "files: install the same version of both"
+        )
+
+
+@contextmanager
+def needing_extra(feature: str, extra: str) -> Iterator[None]:
+    """Surrounds the imports of an optional dependency. Raises NotInstalled if one is missing."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        project = "/path/to/the/clone" if version_of(SERVER) else "/path/to/the/clone/clients/python"
+        raise NotInstalled(
+            f"{feature} needs {error.name}: install the extra {extra}, as in pip install '{project}[{extra}]'"
+        ) from error
