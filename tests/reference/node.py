@@ -29,6 +29,7 @@ from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop, tick_loop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
+from raftsched.raft.background import InlineBackground
 from raftsched.state.commands import bulk
 from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.dependencies import instances, work_queue
@@ -73,7 +74,14 @@ class Node(LocalCore):
         super().__init__(path)
         self.path = path
         self._monotonic_s = 0.0
-        self._bulk = bulk_loop.BulkLoop(self.machine, self._propose, self, refusal_of_work=lambda: None)
+        self._bulk = bulk_loop.BulkLoop(
+            self.machine,
+            self._propose,
+            self,
+            refusal_of_work=lambda: None,
+            store=self.store,
+            background=InlineBackground(),
+        )
         self._fire = fire_loop.FireLoop(
             node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
         )

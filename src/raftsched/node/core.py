@@ -483,6 +483,7 @@ class Core:
             snapshot_background=ThreadBackground(wake, name="raftsched-snapshots"),
             listener=self,
             verify_background=ThreadBackground(wake, name="raftsched-verify"),
+            search_background=ThreadBackground(wake, name="raftsched-search"),
             verify_cpu_fraction=VERIFY_CPU_FRACTION,
             measure_disk=measure_disk,
             find_room=lambda needed_bytes: find_room(self._config.data_dir, needed_bytes),

@@ -204,7 +204,12 @@ class Engine:
             disk_bytes=lambda: self._notes.smallest_disk_bytes(self.replica.membership.voters),
         )
         self._bulk_loop = BulkLoop(
-            self.machine, self._submit_chore, self.clock, refusal_of_work=self.disk_watch.refusal
+            self.machine,
+            self._submit_chore,
+            self.clock,
+            refusal_of_work=self.disk_watch.refusal,
+            store=self.store,
+            background=environment.search_background,
         )
         self._upgrade = Upgrade(
             replace(environment.release, pins_level=config.upgrade_hold),
@@ -385,6 +390,7 @@ class Engine:
             self.machine.commit()
             self._forecaster.save()
         self._verifications.close()
+        self._bulk_loop.close()
         self.replica.destroy()
         self._log.close(saves_commit_index=self.replica.has_failed_entry)
         self.machine.close()

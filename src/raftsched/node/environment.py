@@ -46,6 +46,8 @@ class EngineEnvironment:
     # time.
     verify_background: Background = field(default_factory=InlineBackground)
     verify_cpu_fraction: float = 1.0
+    # Runs the searches of bulk actions in payloads.
+    search_background: Background = field(default_factory=InlineBackground)
     # Measures the node's disk. None: the disk is never considered low.
     measure_disk: Measure | None = None
     find_room: FindRoom = lambda _bytes: None

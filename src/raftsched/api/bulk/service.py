@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
@@ -182,7 +183,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.response_index)
             _resolve(view, action)
             self._add_due_jobs(view, action, create.fingerprint)
-        await require_queues(context, lambda view: _jobs_of(view, action))
+        await _require_queues(context, action)
         create.action = action.SerializeToString(deterministic=True)
         created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
         assert isinstance(created, BulkActionCreated)
@@ -264,17 +265,24 @@ def _scoped_key(request_id: str, context: RpcContext) -> str:
     return keys.digest_key((grant.namespace.encode(), request_id.encode())).hex()
 
 
-def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
-    """Yields the job of each item that the action matches, so that the caller's access to its queue can be checked.
+async def _require_queues(context: RpcContext, action: bulk_pb2.BulkAction) -> None:
+    """Checks the caller's access to the queue of each item that the action matches, in one read transaction per slice.
 
     Checking the filter's queue is not enough: the filter matches a dead letter by the queue that it failed in, but a
     replay uses the job's current queue.
     """
-    state, is_on_executions = view.state(), action.kind in ON_EXECUTIONS
-    for progress in bulk_search.newest_first(view, action, state.executions if is_on_executions else state.jobs):
-        if progress.found is not None:
-            item, row = progress.found
-            yield rows.number_at(row, rows.EXECUTION_JOB) if is_on_executions else item
+    is_on_executions, positions = action.kind in ON_EXECUTIONS, [keys.MAX_ID]
+
+    def jobs_from(position: int, view: View) -> list[int]:
+        newest_id = view.state().executions if is_on_executions else view.state().jobs
+        scan = bulk_search.newest_first(view, action, min(position, newest_id))
+        page = take(scan, limit=bulk_search.THREAD_COST, max_cost=bulk_search.THREAD_COST)
+        if page.next:
+            positions.append(page.next)
+        return [rows.number_at(row, rows.EXECUTION_JOB) if is_on_executions else item for item, row in page.items]
+
+    while positions:
+        await require_queues(context, partial(jobs_from, positions.pop()))
 
 
 def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Progress[int]]:

@@ -55,7 +55,7 @@ _HISTORY_COST = 2_000
 # The cost of starting a scan, and the factor by which the id windows of `_oldest_first` grow.
 _WINDOW_COST = 200
 _WINDOW_GROWTH = 4
-# The budget of one slice of a search in payloads, which runs on a thread. It covers several of the largest payloads.
+# The budget of one slice of a search that runs on a thread. It covers several of the largest payloads.
 THREAD_COST = 20_000
 
 

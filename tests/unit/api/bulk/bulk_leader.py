@@ -3,18 +3,25 @@
 from raftsched.dispatch import bulk_loop
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
+from raftsched.raft.background import InlineBackground
+from raftsched.raft.ports import Background
 from tests.unit.api.support import Api
 
 
 class Leader:
     """Steps a bulk loop by hand. Every command is applied twice, as if it had been proposed again after a timeout."""
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: Api, background: Background | None = None) -> None:
         self.core = core = api.core
         self.now_s = 0.0
         self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
         self.loop = bulk_loop.BulkLoop(
-            machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
+            machine=core.machine,
+            submit=self.submit,
+            clock=self,
+            refusal_of_work=core.refusal_of_work,
+            store=core.store,
+            background=background or InlineBackground(),
         )
 
     def monotonic(self) -> float:
