@@ -327,6 +327,8 @@ class Job:
     merged: bool = field(default=False, compare=False)
     # Only `get` and `get_by_name` return a payload above 256 KiB. Other calls leave it empty, and give its size here.
     omitted_payload_bytes: int = 0
+    # The beginning of the payload, as text. Set only by a list with `payload_previews`.
+    payload_preview: str = field(default="", compare=False)
 
 
 @frozen(kw_only=True)
@@ -409,6 +411,8 @@ class Execution:
     journal: JournalSummary | None = field(default=None, compare=False)
     # For a dead letter that a bulk replay skips because of later work, such as a newer job with its job key: why.
     superseded_reason: str = field(default="", compare=False)
+    # The beginning of the payload that it runs with, as text. Set only by a list with `payload_previews`.
+    payload_preview: str = field(default="", compare=False)
 
 
 @frozen(kw_only=True)

@@ -82,6 +82,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
         def choose(connection: Connection, where: dict[str, Any], like: int | None = None, **named: Any) -> None:
             mode = _BulkOptions(**{field.name: named.pop(field.name) for field in fields(_BulkOptions)})
             namespace = where.get("namespace", "")
+            if "key" in naming:
+                named["key"] = where.pop("key", None)
             if named.get("key"):
                 # Beside a job key, --handler is a part of the jobs' identity, and not a filter.
                 if where.keys() - {"namespace"} != {"handler"} or mode.takes_all or mode.dry_run:
@@ -141,6 +143,8 @@ def _run_bulk_action(
         print_json(preview)
     elif not preview.count and (mode.dry_run or not (connection.as_json or mode.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
+        if "name_contains" in where:
+            click.echo("only names were searched; see --search-all", err=True)
     elif mode.dry_run:
         more = ["…"] if preview.count > len(preview.example_ids) else []
         click.echo(f"would {change}: {', '.join([*map(str, preview.example_ids), *more])}")

@@ -15,7 +15,6 @@ from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
-from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, PAIR, WholeNumber, enum_choice
 from raftsched.cli.printing.children import family_facts
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
@@ -162,9 +161,6 @@ def get(connection: Connection, job_id: int | str | None, name: str | None, name
 
 @job.command("cancel", epilog=EXIT_CODES_HELP)
 @jobs_argument
-@click.option(
-    "--key", cls=OneValue, type=NON_EMPTY, metavar="KEY", help="Cancel the jobs of --handler with this job key."
-)
 @connects_in_bulk(BulkKind.CANCEL_JOBS, "job_id", "name", "key")
 def cancel(
     connection: Connection,

@@ -32,7 +32,11 @@ def print_list(
     shown, more = found[:limit], len(found) > limit
     print_response(connection, {key: shown, "more": more}, lambda: show(shown))
     if more and not connection.as_json:
-        click.echo(f"there are more than {limit}: see {advice}")
+        print_more(limit, advice)
+
+
+def print_more(limit: int, advice: str) -> None:
+    click.echo(f"there are more than {limit}: see {advice}")
 
 
 def table(columns: Sequence[str], row: Callable[[T], Sequence[object]], *, empty: str) -> Show[T]:

@@ -1,11 +1,7 @@
 """`raftsched job list`, `execution list` and `dead-letter list`: search the cluster by filter, and print tables."""
 
-import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
-from itertools import islice
 from typing import Any
 
 import click
@@ -14,15 +10,15 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.parsing.values import WholeNumber, enum_choice
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table, shortened
-from raftsched.cli.printing.responses import Show, print_list
+from raftsched.cli.printing.responses import Show
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import schedule_summary
-from raftsched.cli.search.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
+from raftsched.cli.search.filter_options import dead_letter_list_options, execution_list_options, job_list_options
+from raftsched.cli.search.searching import print_matches
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
 from raftsched.client.messages.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.model.failure_groups import main_line
-from raftsched.model.limits import PAGE_SIZE_MAX
 
 _HISTORY_LENGTH = 7
 _SYMBOLS = {
@@ -34,7 +30,8 @@ _SYMBOLS = {
     RunOutcome.SKIPPED: "s",
     RunOutcome.CANCELLED: "c",
 }
-_PROGRESS_AFTER_S = 0.5
+# On a terminal, a payload's preview is cut to this length, which fits below its row in 80 columns.
+_PAYLOAD_LENGTH = 66
 
 _limit_option = click.option(
     "--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."
@@ -43,10 +40,14 @@ _limit_option = click.option(
 
 @click.command("list", epilog=EXIT_CODES_HELP)
 @job_list_options
-@click.option("--sort", type=enum_choice(JobOrder), default="oldest", show_default=True, help="Order of the jobs.")
+@click.option(
+    "--sort",
+    type=enum_choice(JobOrder),
+    help="Order of the jobs.  [default: oldest; newest with --search, --payload-contains or --key]",
+)
 @_limit_option
 @connects_and_watches
-def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -> None:
+def list_jobs(connection: Connection, where: JobFilter, sort: str | None, limit: int) -> None:
     """List jobs with their last and next runs.
 
     The history column has a symbol for each recent run, with the newest on the right: + succeeded, X dead letter,
@@ -55,20 +56,19 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -
     \b
     Examples:
       raftsched job list --search invoice
+      raftsched job list --payload-contains order_id=4711
       raftsched job list --recurring
       raftsched job list --last failed --sort newest
       raftsched job list --label team=billing --sort next_run --limit 1000 --json
     """
-    with connection.client() as client:
-        found = _first(
-            connection, limit, client.list, order=JobOrder(sort.upper()), recent_runs=_HISTORY_LENGTH, **where
-        )
-    advice = "--limit, --search and --sort"
-    print_list(connection, "jobs", found, limit, _table(_job_row, where, "no job matches"), advice)
+    order = {"order": JobOrder(sort.upper()), "oldest_first": sort == "oldest"} if sort else {}
+    arguments = {"recent_runs": _HISTORY_LENGTH, **order, **where}
+    show, advice = _table(_job_row, where, "no job matches"), "--limit, --search and --sort"
+    print_matches(connection, "jobs", lambda client: client.list, arguments, limit, show, advice)
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
-@execution_filter_options
+@execution_list_options
 @_limit_option
 @connects_and_watches
 def list_executions(connection: Connection, where: ExecutionFilter, limit: int) -> None:
@@ -80,14 +80,15 @@ def list_executions(connection: Connection, where: ExecutionFilter, limit: int) 
       raftsched execution list --state failed --since "yesterday 18:00"
       raftsched execution list --job nightly --error-class TimeoutError --json
     """
-    with connection.client() as client:
-        found = _first(connection, limit, client.find_executions, **where)
-    print_list(connection, "executions", found, limit, _table(_execution_row, where, "no execution matches"))
+    show = _table(_execution_row, where, "no execution matches")
+    print_matches(connection, "executions", lambda client: client.find_executions, where, limit, show)
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
-@dead_letter_filter_options
-@click.option("--newest", is_flag=True, help="List the newest first. A list of all namespaces always does.")
+@dead_letter_list_options
+@click.option(
+    "--newest", is_flag=True, help="List the newest first. A search, or a list of all namespaces, always does."
+)
 @_limit_option
 @connects_and_watches
 def list_dead_letters(connection: Connection, where: DeadLetterFilter, newest: bool, limit: int) -> None:
@@ -100,41 +101,10 @@ def list_dead_letters(connection: Connection, where: DeadLetterFilter, newest: b
       raftsched dead-letter list --newest
       raftsched dead-letter list --handler mail.send --since 12h --limit 1000 --json
     """
-    with connection.client() as client:
-        found = _first(connection, limit, client.dead_letters, newest_first=newest, **where)
     empty = "no dead letter matches" if where.keys() - {"namespace"} else "there are no dead letters"
     advice = "--limit" if newest else "--limit and --newest"
-    print_list(connection, "dead_letters", found, limit, _table(_dead_letter_row, where, empty), advice)
-
-
-@contextmanager
-def search_progress(connection: Connection) -> Iterator[Callable[[float], None]]:
-    """Yields a function that shows a long search's progress on a terminal. The line is erased at the end."""
-    from_s, line = time.monotonic() + _PROGRESS_AFTER_S, ""
-
-    def show(fraction: float) -> None:
-        nonlocal line
-        if sys.stderr.isatty() and not connection.as_json and time.monotonic() >= from_s:
-            line = f"searching: {fraction:4.0%}"
-            click.echo(f"\r{line}", err=True, nl=False)
-
-    try:
-        yield show
-    finally:
-        if line:
-            click.echo(f"\r{' ' * len(line)}\r", err=True, nl=False)
-
-
-def _first(connection: Connection, limit: int, search: Callable[..., Iterator[Any]], **arguments: Any) -> list[Any]:
-    """Fetches up to `limit` + 1 items, so that `print_list` can report whether there are more.
-
-    In a list, --search also matches the names of workflow steps, as if --search-steps were given.
-    """
-    if "name_contains" in arguments:
-        arguments["search_steps"] = True
-    with search_progress(connection) as show:
-        found = search(page_size=min(limit + 1, PAGE_SIZE_MAX), linearizable=True, on_progress=show, **arguments)
-        return list(islice(found, min(limit + 1, sys.maxsize)))
+    arguments, show = {"newest_first": newest, **where}, _table(_dead_letter_row, where, empty)
+    print_matches(connection, "dead_letters", lambda client: client.dead_letters, arguments, limit, show, advice)
 
 
 def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFilter, empty: str) -> Show[Any]:
@@ -145,7 +115,9 @@ def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFi
     def show(found: Sequence[Any]) -> None:
         is_mixed = where.get("namespace") == ALL_NAMESPACES
         rows = [({"namespace": one.namespace} if is_mixed else {}) | row(one) for one in found]
-        print_table(list(rows[0]) if rows else (), [list(one.values()) for one in rows], empty=empty)
+        has_payloads = any(one["payload"] for one in rows)
+        columns = [column for column in (rows[0] if rows else ()) if has_payloads or column != "payload"]
+        print_table(columns, [[one[column] for column in columns] for one in rows], empty=empty)
 
     return show
 
@@ -163,6 +135,7 @@ def _job_row(job: Job) -> dict[str, Any]:
         "handler": job.handler,
         "schedule": schedule_summary(job),
         "labels": job.labels,
+        "payload": shortened(job.payload_preview, _PAYLOAD_LENGTH),
     }
 
 
@@ -181,6 +154,7 @@ def _execution_row(one: Execution) -> dict[str, Any]:
         "handler": one.handler,
         "attempt": one.attempt,
         "note": _note(one),
+        "payload": shortened(one.payload_preview, _PAYLOAD_LENGTH),
     }
 
 
@@ -200,4 +174,5 @@ def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
         "attempts": one.execution.attempt,
         "dead since": one.dead_time,
         "error": shortened(main_line(one.execution.error)),
+        "payload": shortened(one.execution.payload_preview, _PAYLOAD_LENGTH),
     }

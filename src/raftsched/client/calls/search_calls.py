@@ -1,7 +1,7 @@
 """Client methods that search jobs, executions and failures.
 
 A long search takes many pages. After each page, `on_progress` is called with the fraction of the search that is done.
-That callback must not call the client.
+That callback must not call the client. To stop a search, stop iterating.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
@@ -56,6 +56,11 @@ class SearchCalls(ClientPart):
         recurring: bool = False,
         search_steps: bool = False,
         parent_job_id: int | None = None,
+        text: str = "",
+        payload_contains: str = "",
+        key: str = "",
+        oldest_first: bool = False,
+        payload_previews: bool = False,
     ) -> AsyncIterator[Job]:
         """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -63,6 +68,8 @@ class SearchCalls(ClientPart):
             recent_runs: The number of recent runs to return with each job, up to 20.
             on_progress: Called after each page with the fraction of the search that is done. It must not call the
                 client.
+            oldest_first: With `text`, `payload_contains` or `key`, the order OLDEST becomes NEWEST, unless this is set.
+            payload_previews: Sets each job's `payload_preview`.
         """
         where = JobFilter(
             namespace=namespace,
@@ -75,14 +82,18 @@ class SearchCalls(ClientPart):
             recurring=recurring,
             search_steps=search_steps,
             parent_job_id=parent_job_id,
+            text=text,
+            payload_contains=payload_contains,
+            key=key,
         )
         request = build(
             job_pb2.ListJobsRequest,
             filter=job_filter(where, self.namespace),
             page_size=page_size,
             recent_runs=recent_runs,
+            payload_previews=payload_previews,
         )
-        if order != JobOrder.OLDEST:
+        if order != JobOrder.OLDEST or (oldest_first and (text or payload_contains or key)):
             assign(request, "order", f"JOB_ORDER_{member_name(JobOrder, order, 'order')}")
         seen: set[int] = set()
 
@@ -102,11 +113,18 @@ class SearchCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
         on_progress: OnProgress | None = None,
+        payload_previews: bool = False,
         **where: Unpack[ExecutionFilter],
     ) -> AsyncIterator[Execution]:
-        """Lists the executions of all jobs that match the filters, newest first; see ExecutionFilter."""
+        """Lists the executions of all jobs that match the filters, newest first; see ExecutionFilter.
+
+        `payload_previews` sets each execution's `payload_preview`.
+        """
         request = build(
-            execution_pb2.ListExecutionsRequest, filter=execution_filter(where, self.namespace), page_size=page_size
+            execution_pb2.ListExecutionsRequest,
+            filter=execution_filter(where, self.namespace),
+            page_size=page_size,
+            payload_previews=payload_previews,
         )
         pages = self._pages(lambda stubs: stubs.executions.ListExecutions, request, linearizable)
         return self._items(pages, lambda page: map(convert.execution_value, _reported(page, on_progress).executions))
@@ -119,17 +137,24 @@ class SearchCalls(ClientPart):
         linearizable: bool = False,
         newest_first: bool = False,
         on_progress: OnProgress | None = None,
+        payload_previews: bool = False,
         **where: Unpack[FailureConditions],
     ) -> AsyncIterator[DeadLetter]:
         """Lists the dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
 
         With the namespace "*" (all namespaces), the order is always newest execution first, whatever `newest_first`
-        says.
+        says. `text`, `payload_contains` and `key` imply `newest_first`. `payload_previews` sets each execution's
+        `payload_preview`.
         """
         wanted = execution_filter({"namespace": namespace or self.namespace, **where})
         if not wanted.namespace:
             wanted.states[:], wanted.unresolved = [execution_pb2.EXECUTION_STATE_DEAD_LETTER], True
-            search = build(execution_pb2.ListExecutionsRequest, filter=wanted, page_size=page_size)
+            search = build(
+                execution_pb2.ListExecutionsRequest,
+                filter=wanted,
+                page_size=page_size,
+                payload_previews=payload_previews,
+            )
             found = self._pages(lambda stubs: stubs.executions.ListExecutions, search, linearizable)
             return self._items(found, lambda page: map(_dead_letter, _reported(page, on_progress).executions))
         request = build(
@@ -137,6 +162,7 @@ class SearchCalls(ClientPart):
             namespace=wanted.namespace,
             page_size=page_size,
             newest_first=newest_first,
+            payload_previews=payload_previews,
         )
         # Send the filter only if it has a condition, because nodes of release 0.1.0 do not support it.
         wanted.ClearField("namespace")

@@ -24,6 +24,13 @@ class _SharedFilter(TypedDict, total=False):
     name_contains: str
     # Makes `name_contains` also match the text "workflow / step" of a workflow's steps.
     search_steps: bool
+    # A case-insensitive substring of the job's name, step title, handler, job key or payload. Escapes in JSON are
+    # decoded first, and `order_id=4711` also matches `"order_id": 4711`.
+    text: str
+    # Like `text`, for the payload only. An execution matches by the payload that it runs with.
+    payload_contains: str
+    # The exact job key.
+    key: str
     # Selects the direct children of the job with this id.
     parent_job_id: int | None
 
