@@ -23,8 +23,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// A set of calls that a caller may make. VIEWER, OPERATOR, EDITOR and ADMIN are in ascending order: each includes the
-// permissions of the roles before it.
+// A set of calls that a caller may make. Each of VIEWER, OPERATOR, EDITOR and ADMIN includes the permissions of those
+// before it. A higher number does not mean more permissions.
 type Role int32
 
 const (
@@ -39,6 +39,8 @@ const (
 	Role_ROLE_ADMIN Role = 4
 	// May run executions, claim dedup keys and read results.
 	Role_ROLE_WORKER Role = 5
+	// May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
+	Role_ROLE_APPLICATION Role = 6
 )
 
 // Enum value maps for Role.
@@ -50,6 +52,7 @@ var (
 		3: "ROLE_EDITOR",
 		4: "ROLE_ADMIN",
 		5: "ROLE_WORKER",
+		6: "ROLE_APPLICATION",
 	}
 	Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
@@ -58,6 +61,7 @@ var (
 		"ROLE_EDITOR":      3,
 		"ROLE_ADMIN":       4,
 		"ROLE_WORKER":      5,
+		"ROLE_APPLICATION": 6,
 	}
 )
 
@@ -218,8 +222,8 @@ type Grant struct {
 	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
 	// The maximum number of calls per second that each node accepts from the grantee; 5,000 when 0.
 	CallsPerS uint32 `protobuf:"varint,8,opt,name=calls_per_s,json=callsPerS,proto3" json:"calls_per_s,omitempty"`
-	// The maximum number of streams that the grantee may have open on each node. When 0, it is 10,000 for a worker and
-	// 200 for other roles.
+	// The maximum number of streams that the grantee may have open on each node. When 0, it is 10,000 for the roles
+	// WORKER and APPLICATION, and 200 for the others.
 	Streams uint32 `protobuf:"varint,9,opt,name=streams,proto3" json:"streams,omitempty"`
 	// Output only.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -1226,7 +1230,7 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\tlast_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\"]\n" +
 	"\x14ListRefusalsResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x121\n" +
-	"\brefusals\x18\x02 \x03(\v2\x15.raftsched.v1.RefusalR\brefusals*r\n" +
+	"\brefusals\x18\x02 \x03(\v2\x15.raftsched.v1.RefusalR\brefusals*\x88\x01\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_VIEWER\x10\x01\x12\x11\n" +
@@ -1234,7 +1238,8 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\vROLE_EDITOR\x10\x03\x12\x0e\n" +
 	"\n" +
 	"ROLE_ADMIN\x10\x04\x12\x0f\n" +
-	"\vROLE_WORKER\x10\x05*q\n" +
+	"\vROLE_WORKER\x10\x05\x12\x14\n" +
+	"\x10ROLE_APPLICATION\x10\x06*q\n" +
 	"\n" +
 	"AccessMode\x12\x1b\n" +
 	"\x17ACCESS_MODE_UNSPECIFIED\x10\x00\x12\x14\n" +

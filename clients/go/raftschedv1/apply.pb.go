@@ -1245,6 +1245,141 @@ func (x *SyncSchedulesResponse) GetIndex() uint64 {
 	return 0
 }
 
+type ReportSchedulesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, the report is ignored unless the session is restricted to this namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The worker's session. The report replaces the session's earlier one.
+	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
+	// The namespace in which the worker has tried to register the schedules; "default" when empty. The caller needs no
+	// role there.
+	ScheduleNamespace string `protobuf:"bytes,3,opt,name=schedule_namespace,json=scheduleNamespace,proto3" json:"schedule_namespace,omitempty"`
+	// The schedules, as in TaskSet.jobs but without a namespace. An empty list withdraws the report.
+	Jobs []*Job `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// The error's reason, such as PERMISSION_DENIED.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The error's message. Only its beginning is kept.
+	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportSchedulesRequest) Reset() {
+	*x = ReportSchedulesRequest{}
+	mi := &file_raftsched_v1_apply_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportSchedulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportSchedulesRequest) ProtoMessage() {}
+
+func (x *ReportSchedulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_apply_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportSchedulesRequest.ProtoReflect.Descriptor instead.
+func (*ReportSchedulesRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ReportSchedulesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ReportSchedulesRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *ReportSchedulesRequest) GetScheduleNamespace() string {
+	if x != nil {
+		return x.ScheduleNamespace
+	}
+	return ""
+}
+
+func (x *ReportSchedulesRequest) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ReportSchedulesRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ReportSchedulesRequest) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type ReportSchedulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportSchedulesResponse) Reset() {
+	*x = ReportSchedulesResponse{}
+	mi := &file_raftsched_v1_apply_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportSchedulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportSchedulesResponse) ProtoMessage() {}
+
+func (x *ReportSchedulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_apply_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportSchedulesResponse.ProtoReflect.Descriptor instead.
+func (*ReportSchedulesResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_apply_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ReportSchedulesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_raftsched_v1_apply_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_apply_proto_rawDesc = "" +
@@ -1337,7 +1472,16 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\vwants_tasks\x18\x02 \x01(\bR\n" +
 	"wantsTasks\x12\x18\n" +
 	"\aorphans\x18\x03 \x03(\tR\aorphans\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index*\x95\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd4\x01\n" +
+	"\x16ReportSchedulesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\x12-\n" +
+	"\x12schedule_namespace\x18\x03 \x01(\tR\x11scheduleNamespace\x12%\n" +
+	"\x04jobs\x18\x04 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\"/\n" +
+	"\x17ReportSchedulesResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index*\x95\x01\n" +
 	"\fResourceKind\x12\x1d\n" +
 	"\x19RESOURCE_KIND_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11RESOURCE_KIND_JOB\x10\x01\x12\x1a\n" +
@@ -1353,14 +1497,15 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\x16ENSURE_OUTCOME_REVIVED\x10\x05\x12\x1e\n" +
 	"\x1aENSURE_OUTCOME_ALREADY_RAN\x10\x06\x12\x19\n" +
 	"\x15ENSURE_OUTCOME_PRUNED\x10\a\x12\x19\n" +
-	"\x15ENSURE_OUTCOME_IN_USE\x10\b2\x86\x04\n" +
+	"\x15ENSURE_OUTCOME_IN_USE\x10\b2\xe6\x04\n" +
 	"\fApplyService\x12L\n" +
 	"\tEnsureJob\x12\x1e.raftsched.v1.EnsureJobRequest\x1a\x1f.raftsched.v1.EnsureJobResponse\x12[\n" +
 	"\x0eEnsureWorkflow\x12#.raftsched.v1.EnsureWorkflowRequest\x1a$.raftsched.v1.EnsureWorkflowResponse\x12[\n" +
 	"\x0eEnsureCalendar\x12#.raftsched.v1.EnsureCalendarRequest\x1a$.raftsched.v1.EnsureCalendarResponse\x12R\n" +
 	"\vEnsureLimit\x12 .raftsched.v1.EnsureLimitRequest\x1a!.raftsched.v1.EnsureLimitResponse\x12@\n" +
 	"\x05Apply\x12\x1a.raftsched.v1.ApplyRequest\x1a\x1b.raftsched.v1.ApplyResponse\x12X\n" +
-	"\rSyncSchedules\x12\".raftsched.v1.SyncSchedulesRequest\x1a#.raftsched.v1.SyncSchedulesResponseB\x86\x01\n" +
+	"\rSyncSchedules\x12\".raftsched.v1.SyncSchedulesRequest\x1a#.raftsched.v1.SyncSchedulesResponse\x12^\n" +
+	"\x0fReportSchedules\x12$.raftsched.v1.ReportSchedulesRequest\x1a%.raftsched.v1.ReportSchedulesResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"ApplyProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
 
@@ -1377,70 +1522,75 @@ func file_raftsched_v1_apply_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_apply_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_raftsched_v1_apply_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_raftsched_v1_apply_proto_goTypes = []any{
-	(ResourceKind)(0),              // 0: raftsched.v1.ResourceKind
-	(EnsureOutcome)(0),             // 1: raftsched.v1.EnsureOutcome
-	(*Ensured)(nil),                // 2: raftsched.v1.Ensured
-	(*FieldDifference)(nil),        // 3: raftsched.v1.FieldDifference
-	(*EnsureJobRequest)(nil),       // 4: raftsched.v1.EnsureJobRequest
-	(*EnsureJobResponse)(nil),      // 5: raftsched.v1.EnsureJobResponse
-	(*WorkflowDefinition)(nil),     // 6: raftsched.v1.WorkflowDefinition
-	(*EnsureWorkflowRequest)(nil),  // 7: raftsched.v1.EnsureWorkflowRequest
-	(*EnsureWorkflowResponse)(nil), // 8: raftsched.v1.EnsureWorkflowResponse
-	(*EnsureCalendarRequest)(nil),  // 9: raftsched.v1.EnsureCalendarRequest
-	(*EnsureCalendarResponse)(nil), // 10: raftsched.v1.EnsureCalendarResponse
-	(*EnsureLimitRequest)(nil),     // 11: raftsched.v1.EnsureLimitRequest
-	(*EnsureLimitResponse)(nil),    // 12: raftsched.v1.EnsureLimitResponse
-	(*ApplyRequest)(nil),           // 13: raftsched.v1.ApplyRequest
-	(*ApplyResponse)(nil),          // 14: raftsched.v1.ApplyResponse
-	(*TaskSet)(nil),                // 15: raftsched.v1.TaskSet
-	(*SyncSchedulesRequest)(nil),   // 16: raftsched.v1.SyncSchedulesRequest
-	(*SyncSchedulesResponse)(nil),  // 17: raftsched.v1.SyncSchedulesResponse
-	(*Job)(nil),                    // 18: raftsched.v1.Job
-	(*WorkflowNode)(nil),           // 19: raftsched.v1.WorkflowNode
-	(*Calendar)(nil),               // 20: raftsched.v1.Calendar
-	(*Limit)(nil),                  // 21: raftsched.v1.Limit
+	(ResourceKind)(0),               // 0: raftsched.v1.ResourceKind
+	(EnsureOutcome)(0),              // 1: raftsched.v1.EnsureOutcome
+	(*Ensured)(nil),                 // 2: raftsched.v1.Ensured
+	(*FieldDifference)(nil),         // 3: raftsched.v1.FieldDifference
+	(*EnsureJobRequest)(nil),        // 4: raftsched.v1.EnsureJobRequest
+	(*EnsureJobResponse)(nil),       // 5: raftsched.v1.EnsureJobResponse
+	(*WorkflowDefinition)(nil),      // 6: raftsched.v1.WorkflowDefinition
+	(*EnsureWorkflowRequest)(nil),   // 7: raftsched.v1.EnsureWorkflowRequest
+	(*EnsureWorkflowResponse)(nil),  // 8: raftsched.v1.EnsureWorkflowResponse
+	(*EnsureCalendarRequest)(nil),   // 9: raftsched.v1.EnsureCalendarRequest
+	(*EnsureCalendarResponse)(nil),  // 10: raftsched.v1.EnsureCalendarResponse
+	(*EnsureLimitRequest)(nil),      // 11: raftsched.v1.EnsureLimitRequest
+	(*EnsureLimitResponse)(nil),     // 12: raftsched.v1.EnsureLimitResponse
+	(*ApplyRequest)(nil),            // 13: raftsched.v1.ApplyRequest
+	(*ApplyResponse)(nil),           // 14: raftsched.v1.ApplyResponse
+	(*TaskSet)(nil),                 // 15: raftsched.v1.TaskSet
+	(*SyncSchedulesRequest)(nil),    // 16: raftsched.v1.SyncSchedulesRequest
+	(*SyncSchedulesResponse)(nil),   // 17: raftsched.v1.SyncSchedulesResponse
+	(*ReportSchedulesRequest)(nil),  // 18: raftsched.v1.ReportSchedulesRequest
+	(*ReportSchedulesResponse)(nil), // 19: raftsched.v1.ReportSchedulesResponse
+	(*Job)(nil),                     // 20: raftsched.v1.Job
+	(*WorkflowNode)(nil),            // 21: raftsched.v1.WorkflowNode
+	(*Calendar)(nil),                // 22: raftsched.v1.Calendar
+	(*Limit)(nil),                   // 23: raftsched.v1.Limit
 }
 var file_raftsched_v1_apply_proto_depIdxs = []int32{
 	0,  // 0: raftsched.v1.Ensured.kind:type_name -> raftsched.v1.ResourceKind
 	1,  // 1: raftsched.v1.Ensured.outcome:type_name -> raftsched.v1.EnsureOutcome
 	3,  // 2: raftsched.v1.Ensured.differences:type_name -> raftsched.v1.FieldDifference
-	18, // 3: raftsched.v1.EnsureJobRequest.job:type_name -> raftsched.v1.Job
+	20, // 3: raftsched.v1.EnsureJobRequest.job:type_name -> raftsched.v1.Job
 	2,  // 4: raftsched.v1.EnsureJobResponse.result:type_name -> raftsched.v1.Ensured
-	18, // 5: raftsched.v1.EnsureJobResponse.job:type_name -> raftsched.v1.Job
-	19, // 6: raftsched.v1.WorkflowDefinition.nodes:type_name -> raftsched.v1.WorkflowNode
+	20, // 5: raftsched.v1.EnsureJobResponse.job:type_name -> raftsched.v1.Job
+	21, // 6: raftsched.v1.WorkflowDefinition.nodes:type_name -> raftsched.v1.WorkflowNode
 	6,  // 7: raftsched.v1.EnsureWorkflowRequest.workflow:type_name -> raftsched.v1.WorkflowDefinition
 	2,  // 8: raftsched.v1.EnsureWorkflowResponse.result:type_name -> raftsched.v1.Ensured
-	20, // 9: raftsched.v1.EnsureCalendarRequest.calendar:type_name -> raftsched.v1.Calendar
+	22, // 9: raftsched.v1.EnsureCalendarRequest.calendar:type_name -> raftsched.v1.Calendar
 	2,  // 10: raftsched.v1.EnsureCalendarResponse.result:type_name -> raftsched.v1.Ensured
-	21, // 11: raftsched.v1.EnsureLimitRequest.limit:type_name -> raftsched.v1.Limit
+	23, // 11: raftsched.v1.EnsureLimitRequest.limit:type_name -> raftsched.v1.Limit
 	2,  // 12: raftsched.v1.EnsureLimitResponse.result:type_name -> raftsched.v1.Ensured
-	18, // 13: raftsched.v1.ApplyRequest.jobs:type_name -> raftsched.v1.Job
+	20, // 13: raftsched.v1.ApplyRequest.jobs:type_name -> raftsched.v1.Job
 	6,  // 14: raftsched.v1.ApplyRequest.workflows:type_name -> raftsched.v1.WorkflowDefinition
-	20, // 15: raftsched.v1.ApplyRequest.calendars:type_name -> raftsched.v1.Calendar
-	21, // 16: raftsched.v1.ApplyRequest.limits:type_name -> raftsched.v1.Limit
+	22, // 15: raftsched.v1.ApplyRequest.calendars:type_name -> raftsched.v1.Calendar
+	23, // 16: raftsched.v1.ApplyRequest.limits:type_name -> raftsched.v1.Limit
 	2,  // 17: raftsched.v1.ApplyResponse.results:type_name -> raftsched.v1.Ensured
-	18, // 18: raftsched.v1.TaskSet.jobs:type_name -> raftsched.v1.Job
+	20, // 18: raftsched.v1.TaskSet.jobs:type_name -> raftsched.v1.Job
 	15, // 19: raftsched.v1.SyncSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSet
 	2,  // 20: raftsched.v1.SyncSchedulesResponse.results:type_name -> raftsched.v1.Ensured
-	4,  // 21: raftsched.v1.ApplyService.EnsureJob:input_type -> raftsched.v1.EnsureJobRequest
-	7,  // 22: raftsched.v1.ApplyService.EnsureWorkflow:input_type -> raftsched.v1.EnsureWorkflowRequest
-	9,  // 23: raftsched.v1.ApplyService.EnsureCalendar:input_type -> raftsched.v1.EnsureCalendarRequest
-	11, // 24: raftsched.v1.ApplyService.EnsureLimit:input_type -> raftsched.v1.EnsureLimitRequest
-	13, // 25: raftsched.v1.ApplyService.Apply:input_type -> raftsched.v1.ApplyRequest
-	16, // 26: raftsched.v1.ApplyService.SyncSchedules:input_type -> raftsched.v1.SyncSchedulesRequest
-	5,  // 27: raftsched.v1.ApplyService.EnsureJob:output_type -> raftsched.v1.EnsureJobResponse
-	8,  // 28: raftsched.v1.ApplyService.EnsureWorkflow:output_type -> raftsched.v1.EnsureWorkflowResponse
-	10, // 29: raftsched.v1.ApplyService.EnsureCalendar:output_type -> raftsched.v1.EnsureCalendarResponse
-	12, // 30: raftsched.v1.ApplyService.EnsureLimit:output_type -> raftsched.v1.EnsureLimitResponse
-	14, // 31: raftsched.v1.ApplyService.Apply:output_type -> raftsched.v1.ApplyResponse
-	17, // 32: raftsched.v1.ApplyService.SyncSchedules:output_type -> raftsched.v1.SyncSchedulesResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	20, // 21: raftsched.v1.ReportSchedulesRequest.jobs:type_name -> raftsched.v1.Job
+	4,  // 22: raftsched.v1.ApplyService.EnsureJob:input_type -> raftsched.v1.EnsureJobRequest
+	7,  // 23: raftsched.v1.ApplyService.EnsureWorkflow:input_type -> raftsched.v1.EnsureWorkflowRequest
+	9,  // 24: raftsched.v1.ApplyService.EnsureCalendar:input_type -> raftsched.v1.EnsureCalendarRequest
+	11, // 25: raftsched.v1.ApplyService.EnsureLimit:input_type -> raftsched.v1.EnsureLimitRequest
+	13, // 26: raftsched.v1.ApplyService.Apply:input_type -> raftsched.v1.ApplyRequest
+	16, // 27: raftsched.v1.ApplyService.SyncSchedules:input_type -> raftsched.v1.SyncSchedulesRequest
+	18, // 28: raftsched.v1.ApplyService.ReportSchedules:input_type -> raftsched.v1.ReportSchedulesRequest
+	5,  // 29: raftsched.v1.ApplyService.EnsureJob:output_type -> raftsched.v1.EnsureJobResponse
+	8,  // 30: raftsched.v1.ApplyService.EnsureWorkflow:output_type -> raftsched.v1.EnsureWorkflowResponse
+	10, // 31: raftsched.v1.ApplyService.EnsureCalendar:output_type -> raftsched.v1.EnsureCalendarResponse
+	12, // 32: raftsched.v1.ApplyService.EnsureLimit:output_type -> raftsched.v1.EnsureLimitResponse
+	14, // 33: raftsched.v1.ApplyService.Apply:output_type -> raftsched.v1.ApplyResponse
+	17, // 34: raftsched.v1.ApplyService.SyncSchedules:output_type -> raftsched.v1.SyncSchedulesResponse
+	19, // 35: raftsched.v1.ApplyService.ReportSchedules:output_type -> raftsched.v1.ReportSchedulesResponse
+	29, // [29:36] is the sub-list for method output_type
+	22, // [22:29] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_apply_proto_init() }
@@ -1463,7 +1613,7 @@ func file_raftsched_v1_apply_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_apply_proto_rawDesc), len(file_raftsched_v1_apply_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

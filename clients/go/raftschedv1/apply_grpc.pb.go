@@ -19,12 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ApplyService_EnsureJob_FullMethodName      = "/raftsched.v1.ApplyService/EnsureJob"
-	ApplyService_EnsureWorkflow_FullMethodName = "/raftsched.v1.ApplyService/EnsureWorkflow"
-	ApplyService_EnsureCalendar_FullMethodName = "/raftsched.v1.ApplyService/EnsureCalendar"
-	ApplyService_EnsureLimit_FullMethodName    = "/raftsched.v1.ApplyService/EnsureLimit"
-	ApplyService_Apply_FullMethodName          = "/raftsched.v1.ApplyService/Apply"
-	ApplyService_SyncSchedules_FullMethodName  = "/raftsched.v1.ApplyService/SyncSchedules"
+	ApplyService_EnsureJob_FullMethodName       = "/raftsched.v1.ApplyService/EnsureJob"
+	ApplyService_EnsureWorkflow_FullMethodName  = "/raftsched.v1.ApplyService/EnsureWorkflow"
+	ApplyService_EnsureCalendar_FullMethodName  = "/raftsched.v1.ApplyService/EnsureCalendar"
+	ApplyService_EnsureLimit_FullMethodName     = "/raftsched.v1.ApplyService/EnsureLimit"
+	ApplyService_Apply_FullMethodName           = "/raftsched.v1.ApplyService/Apply"
+	ApplyService_SyncSchedules_FullMethodName   = "/raftsched.v1.ApplyService/SyncSchedules"
+	ApplyService_ReportSchedules_FullMethodName = "/raftsched.v1.ApplyService/ReportSchedules"
 )
 
 // ApplyServiceClient is the client API for ApplyService service.
@@ -54,6 +55,9 @@ type ApplyServiceClient interface {
 	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
 	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
 	SyncSchedules(ctx context.Context, in *SyncSchedulesRequest, opts ...grpc.CallOption) (*SyncSchedulesResponse, error)
+	// Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+	// worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+	ReportSchedules(ctx context.Context, in *ReportSchedulesRequest, opts ...grpc.CallOption) (*ReportSchedulesResponse, error)
 }
 
 type applyServiceClient struct {
@@ -124,6 +128,16 @@ func (c *applyServiceClient) SyncSchedules(ctx context.Context, in *SyncSchedule
 	return out, nil
 }
 
+func (c *applyServiceClient) ReportSchedules(ctx context.Context, in *ReportSchedulesRequest, opts ...grpc.CallOption) (*ReportSchedulesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportSchedulesResponse)
+	err := c.cc.Invoke(ctx, ApplyService_ReportSchedules_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ApplyServiceServer is the server API for ApplyService service.
 // All implementations must embed UnimplementedApplyServiceServer
 // for forward compatibility.
@@ -151,6 +165,9 @@ type ApplyServiceServer interface {
 	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
 	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
 	SyncSchedules(context.Context, *SyncSchedulesRequest) (*SyncSchedulesResponse, error)
+	// Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+	// worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+	ReportSchedules(context.Context, *ReportSchedulesRequest) (*ReportSchedulesResponse, error)
 	mustEmbedUnimplementedApplyServiceServer()
 }
 
@@ -178,6 +195,9 @@ func (UnimplementedApplyServiceServer) Apply(context.Context, *ApplyRequest) (*A
 }
 func (UnimplementedApplyServiceServer) SyncSchedules(context.Context, *SyncSchedulesRequest) (*SyncSchedulesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SyncSchedules not implemented")
+}
+func (UnimplementedApplyServiceServer) ReportSchedules(context.Context, *ReportSchedulesRequest) (*ReportSchedulesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportSchedules not implemented")
 }
 func (UnimplementedApplyServiceServer) mustEmbedUnimplementedApplyServiceServer() {}
 func (UnimplementedApplyServiceServer) testEmbeddedByValue()                      {}
@@ -308,6 +328,24 @@ func _ApplyService_SyncSchedules_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ApplyService_ReportSchedules_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportSchedulesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ApplyServiceServer).ReportSchedules(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ApplyService_ReportSchedules_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ApplyServiceServer).ReportSchedules(ctx, req.(*ReportSchedulesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ApplyService_ServiceDesc is the grpc.ServiceDesc for ApplyService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -338,6 +376,10 @@ var ApplyService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SyncSchedules",
 			Handler:    _ApplyService_SyncSchedules_Handler,
+		},
+		{
+			MethodName: "ReportSchedules",
+			Handler:    _ApplyService_ReportSchedules_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

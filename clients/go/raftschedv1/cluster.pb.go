@@ -284,6 +284,8 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DISK_FILLING HealthProblemKind = 12
 	// The state stays larger than its size budget. Since 0.5.0.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_SIZE_BUDGET HealthProblemKind = 13
+	// A running worker has a task whose schedule it could not register. Since 0.5.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE HealthProblemKind = 14
 )
 
 // Enum value maps for HealthProblemKind.
@@ -301,20 +303,22 @@ var (
 		9:  "HEALTH_PROBLEM_KIND_NODE_OVERLOADED",
 		12: "HEALTH_PROBLEM_KIND_DISK_FILLING",
 		13: "HEALTH_PROBLEM_KIND_SIZE_BUDGET",
+		14: "HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE",
 	}
 	HealthProblemKind_value = map[string]int32{
-		"HEALTH_PROBLEM_KIND_UNSPECIFIED":     0,
-		"HEALTH_PROBLEM_KIND_NODE":            1,
-		"HEALTH_PROBLEM_KIND_ALARM":           2,
-		"HEALTH_PROBLEM_KIND_CHANNEL":         3,
-		"HEALTH_PROBLEM_KIND_NO_WORKER":       4,
-		"HEALTH_PROBLEM_KIND_NO_HANDLER":      5,
-		"HEALTH_PROBLEM_KIND_FAILING":         6,
-		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":    7,
-		"HEALTH_PROBLEM_KIND_ALERT":           8,
-		"HEALTH_PROBLEM_KIND_NODE_OVERLOADED": 9,
-		"HEALTH_PROBLEM_KIND_DISK_FILLING":    12,
-		"HEALTH_PROBLEM_KIND_SIZE_BUDGET":     13,
+		"HEALTH_PROBLEM_KIND_UNSPECIFIED":           0,
+		"HEALTH_PROBLEM_KIND_NODE":                  1,
+		"HEALTH_PROBLEM_KIND_ALARM":                 2,
+		"HEALTH_PROBLEM_KIND_CHANNEL":               3,
+		"HEALTH_PROBLEM_KIND_NO_WORKER":             4,
+		"HEALTH_PROBLEM_KIND_NO_HANDLER":            5,
+		"HEALTH_PROBLEM_KIND_FAILING":               6,
+		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
+		"HEALTH_PROBLEM_KIND_ALERT":                 8,
+		"HEALTH_PROBLEM_KIND_NODE_OVERLOADED":       9,
+		"HEALTH_PROBLEM_KIND_DISK_FILLING":          12,
+		"HEALTH_PROBLEM_KIND_SIZE_BUDGET":           13,
+		"HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE": 14,
 	}
 )
 
@@ -3094,7 +3098,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xb7\x03\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xe6\x03\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3107,7 +3111,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +
 	"#HEALTH_PROBLEM_KIND_NODE_OVERLOADED\x10\t\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DISK_FILLING\x10\f\x12#\n" +
-	"\x1fHEALTH_PROBLEM_KIND_SIZE_BUDGET\x10\r*\xa7\x01\n" +
+	"\x1fHEALTH_PROBLEM_KIND_SIZE_BUDGET\x10\r\x12-\n" +
+	")HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE\x10\x0e*\xa7\x01\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ALARM_KIND_CLOCK\x10\b\x12\x1b\n" +

@@ -80,12 +80,12 @@ def keep_within(grant: Grant, own: Grant) -> None:
     """
     if grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise PermissionDenied("Only an admin of all namespaces may manage the role of a person or a certificate.")
-    if grants.ANY in grant.queues and grant.role in (access_pb2.ROLE_VIEWER, access_pb2.ROLE_OPERATOR):
+    if grants.ANY in grant.queues and grants.ROLES[grant.role].has_all_queues:
         grant.queues[:] = own.queues
     if others := [queue for queue in grant.queues if not grants.allows_queue(own, queue)]:
         raise PermissionDenied(f"{own.name} may not use the queue {others[0]}, so it cannot manage a token for it.")
     grant.calls_per_s = min(grant.calls_per_s, own.calls_per_s)
-    of_workers = grants.DEFAULT_WORKER_STREAMS if grant.role == access_pb2.ROLE_WORKER else 0
+    of_workers = grants.DEFAULT_WORKER_STREAMS if grants.ROLES[grant.role].is_for_workers else 0
     grant.streams = min(grant.streams, max(own.streams, of_workers))
     if grants.end_ms(grant) > grants.end_ms(own):
         grant.expire_time.CopyFrom(own.expire_time)

@@ -5,10 +5,22 @@ A grant gives a role to a token, a client certificate or a person, optionally re
 
 import hashlib
 import math
+from typing import NamedTuple
 
+from raftsched.model import levels
 from raftsched.model.alerts import ms_of
+from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
-from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_OPERATOR, ROLE_VIEWER, ROLE_WORKER, Grant, Role
+from raftsched.v1.access_pb2 import (
+    ROLE_ADMIN,
+    ROLE_APPLICATION,
+    ROLE_EDITOR,
+    ROLE_OPERATOR,
+    ROLE_VIEWER,
+    ROLE_WORKER,
+    Grant,
+    Role,
+)
 
 # The wildcard in a grant's queues, and in the name of a grant for persons.
 ANY = "*"
@@ -24,20 +36,48 @@ OVERLAP_MAX_MS = 366 * DAY_MS
 OVERLAPPING_MAX = 10
 
 
+class RoleTraits(NamedTuple):
+    """What a role means."""
+
+    # The other roles whose calls it may make.
+    includes: tuple[int, ...] = ()
+    # Whether a grant without queues gets all of them. That is only for roles that can neither create nor lease work.
+    has_all_queues: bool = False
+    # Whether a fleet of workers shares the role's token, which therefore needs many streams.
+    is_for_workers: bool = False
+    # The first cluster level at which a grant may have the role.
+    level: int = levels.GRANTS
+
+
+# The numbers of the roles have no order. Only this table says which role includes which.
+ROLES: dict[int, RoleTraits] = {
+    ROLE_VIEWER: RoleTraits(has_all_queues=True),
+    ROLE_OPERATOR: RoleTraits((ROLE_VIEWER,), has_all_queues=True),
+    ROLE_EDITOR: RoleTraits((ROLE_VIEWER, ROLE_OPERATOR)),
+    ROLE_ADMIN: RoleTraits((ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER, ROLE_APPLICATION)),
+    ROLE_WORKER: RoleTraits(is_for_workers=True),
+    ROLE_APPLICATION: RoleTraits(
+        (ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER), is_for_workers=True, level=levels.APPLICATION_ROLE
+    ),
+}
+
+
+def require_known_role(role: int, level: int = levels.HIGHEST) -> None:
+    """Raises InvalidField unless the role exists at this cluster level."""
+    known = [one for one, traits in ROLES.items() if traits.level <= level]
+    if role not in known:
+        *others, last = (role_name(one).upper() for one in known)
+        raise InvalidField(f"must be {', '.join(others)} or {last}", field="grant.role")
+
+
 def token_hash(token: str) -> bytes:
     """Returns the hash under which a token is stored. Tokens are long and random, so a fast hash is safe."""
     return hashlib.sha256(token.encode(errors="replace")).digest()
 
 
 def has_role(grant: Grant, needed: int) -> bool:
-    """Whether the grant includes the role `needed`.
-
-    The roles viewer, operator, editor and admin each include those before them. The worker role is separate: it
-    includes no other, and only an admin includes it.
-    """
-    if ROLE_WORKER in (grant.role, needed):
-        return grant.role in (needed, ROLE_ADMIN)
-    return grant.role >= needed
+    """Whether the grant's role is `needed`, or includes it."""
+    return grant.role == needed or needed in ROLES[grant.role].includes
 
 
 def is_cluster_admin(grant: Grant) -> bool:
@@ -63,16 +103,12 @@ def has_expired(grant: Grant, now_ms: int) -> bool:
 
 
 def fill_defaults(grant: Grant) -> None:
-    """Fills in the default queues and quotas.
-
-    Viewers, operators and cluster admins default to all queues. The other roles can create or lease work, so they
-    default to the queue "default" alone.
-    """
+    """Fills in the default queues and quotas."""
+    traits = ROLES[grant.role]
     if not grant.queues:
-        has_all = grant.role in (ROLE_VIEWER, ROLE_OPERATOR) or is_cluster_admin(grant)
-        grant.queues.append(ANY if has_all else "default")
+        grant.queues.append(ANY if traits.has_all_queues or is_cluster_admin(grant) else "default")
     grant.calls_per_s = grant.calls_per_s or DEFAULT_CALLS_PER_S
-    grant.streams = grant.streams or (DEFAULT_WORKER_STREAMS if grant.role == ROLE_WORKER else DEFAULT_STREAMS)
+    grant.streams = grant.streams or (DEFAULT_WORKER_STREAMS if traits.is_for_workers else DEFAULT_STREAMS)
 
 
 def role_name(role: int) -> str:

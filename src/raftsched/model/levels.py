@@ -117,6 +117,7 @@ SPLIT_PROFILES = 4  # A profile is stored as three ids, and can be interned ahea
 STEP_SUCCESSORS = 4  # Every replaced workflow step is linked to its successor, for as long as that exists.
 TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
 
+APPLICATION_ROLE = 5  # A grant can have the role `application`, which a node of 0.4.0 would take for an admin.
 BATCHED_DELETES = 5  # A bulk delete removes the executions of many jobs at once.
 BORROWED_PLACES = 5  # A parent can exceed a concurrency limit under which its own descendant runs.
 BULK_CONTENT_FILTERS = 5  # Bulk actions accept the filters `text`, `payload_contains` and `key`.

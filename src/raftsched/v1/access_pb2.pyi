@@ -18,6 +18,7 @@ class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ROLE_EDITOR: _ClassVar[Role]
     ROLE_ADMIN: _ClassVar[Role]
     ROLE_WORKER: _ClassVar[Role]
+    ROLE_APPLICATION: _ClassVar[Role]
 
 class AccessMode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -38,6 +39,7 @@ ROLE_OPERATOR: Role
 ROLE_EDITOR: Role
 ROLE_ADMIN: Role
 ROLE_WORKER: Role
+ROLE_APPLICATION: Role
 ACCESS_MODE_UNSPECIFIED: AccessMode
 ACCESS_MODE_OPEN: AccessMode
 ACCESS_MODE_OBSERVE: AccessMode

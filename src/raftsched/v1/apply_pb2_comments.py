@@ -7,6 +7,7 @@ COMMENTS = {
     'raftsched.v1.ApplyService.EnsureLimit': 'Creates or updates a limit.',
     'raftsched.v1.ApplyService.Apply': 'Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes. The changes are not atomic, so repeat a call that was interrupted.',
     'raftsched.v1.ApplyService.SyncSchedules': "Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers; see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.",
+    'raftsched.v1.ApplyService.ReportSchedules': "Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.",
     'raftsched.v1.ResourceKind': 'The type of a named resource.',
     'raftsched.v1.EnsureOutcome': 'The effect of applying or ensuring a resource.',
     'raftsched.v1.EnsureOutcome.ENSURE_OUTCOME_UNCHANGED': 'The resource already matched the spec.',
@@ -58,4 +59,10 @@ COMMENTS = {
     'raftsched.v1.SyncSchedulesResponse.results': 'The effects on the schedules that this call has applied or removed.',
     'raftsched.v1.SyncSchedulesResponse.wants_tasks': 'Asks the caller to repeat the call with `tasks`.',
     'raftsched.v1.SyncSchedulesResponse.orphans': "The names of schedules that no worker has any more, but that stay because they may be another application's.",
+    'raftsched.v1.ReportSchedulesRequest.namespace': 'If set, the report is ignored unless the session is restricted to this namespace.',
+    'raftsched.v1.ReportSchedulesRequest.session': "The worker's session. The report replaces the session's earlier one.",
+    'raftsched.v1.ReportSchedulesRequest.schedule_namespace': 'The namespace in which the worker has tried to register the schedules; "default" when empty. The caller needs no role there.',
+    'raftsched.v1.ReportSchedulesRequest.jobs': 'The schedules, as in TaskSet.jobs but without a namespace. An empty list withdraws the report.',
+    'raftsched.v1.ReportSchedulesRequest.reason': "The error's reason, such as PERMISSION_DENIED.",
+    'raftsched.v1.ReportSchedulesRequest.error': "The error's message. Only its beginning is kept.",
 }

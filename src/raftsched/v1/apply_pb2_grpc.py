@@ -69,6 +69,11 @@ class ApplyServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.FromString,
                 _registered_method=True)
+        self.ReportSchedules = channel.unary_unary(
+                '/raftsched.v1.ApplyService/ReportSchedules',
+                request_serializer=raftsched_dot_v1_dot_apply__pb2.ReportSchedulesRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_apply__pb2.ReportSchedulesResponse.FromString,
+                _registered_method=True)
 
 
 class ApplyServiceServicer(object):
@@ -126,6 +131,14 @@ class ApplyServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportSchedules(self, request, context):
+        """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+        worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ApplyServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -158,6 +171,11 @@ def add_ApplyServiceServicer_to_server(servicer, server):
                     servicer.SyncSchedules,
                     request_deserializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.SerializeToString,
+            ),
+            'ReportSchedules': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportSchedules,
+                    request_deserializer=raftsched_dot_v1_dot_apply__pb2.ReportSchedulesRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_apply__pb2.ReportSchedulesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -327,6 +345,33 @@ class ApplyService(object):
             '/raftsched.v1.ApplyService/SyncSchedules',
             raftsched_dot_v1_dot_apply__pb2.SyncSchedulesRequest.SerializeToString,
             raftsched_dot_v1_dot_apply__pb2.SyncSchedulesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportSchedules(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ApplyService/ReportSchedules',
+            raftsched_dot_v1_dot_apply__pb2.ReportSchedulesRequest.SerializeToString,
+            raftsched_dot_v1_dot_apply__pb2.ReportSchedulesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -59,6 +59,10 @@ class ApplyServiceStub:
     """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
     see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
     """
+    ReportSchedules: _grpc.UnaryUnaryMultiCallable[_apply_pb2.ReportSchedulesRequest, _apply_pb2.ReportSchedulesResponse]
+    """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+    worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+    """
 
 @_typing.type_check_only
 class ApplyServiceAsyncStub(ApplyServiceStub):
@@ -90,6 +94,10 @@ class ApplyServiceAsyncStub(ApplyServiceStub):
     SyncSchedules: _aio.UnaryUnaryMultiCallable[_apply_pb2.SyncSchedulesRequest, _apply_pb2.SyncSchedulesResponse]  # type: ignore[assignment]
     """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
     see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+    """
+    ReportSchedules: _aio.UnaryUnaryMultiCallable[_apply_pb2.ReportSchedulesRequest, _apply_pb2.ReportSchedulesResponse]  # type: ignore[assignment]
+    """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+    worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
     """
 
 class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -155,6 +163,16 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_apply_pb2.SyncSchedulesResponse, _abc.Awaitable[_apply_pb2.SyncSchedulesResponse]]:
         """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
         see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+        """
+
+    @_abc_1.abstractmethod
+    def ReportSchedules(
+        self,
+        request: _apply_pb2.ReportSchedulesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_apply_pb2.ReportSchedulesResponse, _abc.Awaitable[_apply_pb2.ReportSchedulesResponse]]:
+        """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
+        worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
         """
 
 def add_ApplyServiceServicer_to_server(servicer: ApplyServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

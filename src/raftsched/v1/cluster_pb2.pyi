@@ -56,6 +56,7 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_NODE_OVERLOADED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DISK_FILLING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_SIZE_BUDGET: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE: _ClassVar[HealthProblemKind]
 
 class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -125,6 +126,7 @@ HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
 HEALTH_PROBLEM_KIND_NODE_OVERLOADED: HealthProblemKind
 HEALTH_PROBLEM_KIND_DISK_FILLING: HealthProblemKind
 HEALTH_PROBLEM_KIND_SIZE_BUDGET: HealthProblemKind
+HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE: HealthProblemKind
 ALARM_KIND_UNSPECIFIED: AlarmKind
 ALARM_KIND_CLOCK: AlarmKind
 ALARM_KIND_DEAD_LETTERS: AlarmKind

@@ -63,6 +63,8 @@ class AccessAdmin:
 
     def _check_admin(self, node: SimNode) -> None:
         machine = node.live.engine.machine
+        if any(grants.ROLES[one.grant.role].level > machine.level for one in machine.access.by_name.values()):
+            raise Violation(f"node {node.number} has a grant whose role level {machine.level} lacks")
         has_admin = any(grants.is_cluster_admin(one.grant) for one in machine.access.by_name.values())
         if machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE and not has_admin:
             if machine.applied_index > self._safe_index:
@@ -73,7 +75,8 @@ class AccessAdmin:
     def _replace(self, node: SimNode, name: str) -> None:
         """Replaces a grant, sometimes by a lesser one, with an overlap, or with a token that was used before."""
         self._replaced.add(name)
-        grant = access_pb2.Grant(name=name, role=self._rng.choice([access_pb2.ROLE_ADMIN, access_pb2.ROLE_VIEWER]))
+        lesser = access_pb2.ROLE_APPLICATION if len(self._hashes) % 2 else access_pb2.ROLE_VIEWER
+        grant = access_pb2.Grant(name=name, role=self._rng.choice([access_pb2.ROLE_ADMIN, lesser]))
         hashed = self._rng.choice(self._hashes) if self._hashes and self._rng.random() < 0.3 else self._new_hash()
         request = access_pb2.CreateGrantRequest(grant=grant, token_sha256=hashed, replace=True)
         if self._rng.random() < 0.5:

@@ -68,6 +68,8 @@ class Deployer(SimClient):
         for name in ("task", "optional task")[: self._rng.randint(1, 2)]:
             cron = {"expression": self._rng.choice(("*/5 * * * * *", "0-55/5 * * * * *"))}
             request.tasks.jobs.append(job(name, name=name, cron=cron, priority=self._rng.randint(0, 1)))
+        report = apply_pb2.ReportSchedulesRequest(session=request.session, jobs=request.tasks.jobs)
+        await self._call("ReportSchedules", report)
         response = await self._call("SyncSchedules", request)
         if response.results:
             self._record_confirmation(response.index, "task schedules")

@@ -467,6 +467,7 @@ class SimNode:
             "workflow": self._workflows.CreateWorkflow,
             "Apply": self._apply.Apply,
             "SyncSchedules": self._apply.SyncSchedules,
+            "ReportSchedules": self._apply.ReportSchedules,
             **({method: getattr(self._workflows, method)} if method.endswith("Workflow") else {}),
             "update": self._jobs.UpdateJob,
             "reschedule": self._jobs.RescheduleJob,

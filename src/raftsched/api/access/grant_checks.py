@@ -20,8 +20,7 @@ def validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Gran
     check_name(grant.name, "grant.name")
     if grant.name in NODE_TOKEN_ROLES or (grant.name == grants.ANY and grant.kind != access_pb2.GRANT_KIND_PERSON):
         raise InvalidField(f"{grant.name} is reserved; choose another name", field="grant.name")
-    if not grant.role or grant.role not in access_pb2.Role.values():
-        raise InvalidField("must be VIEWER, OPERATOR, EDITOR, ADMIN or WORKER", field="grant.role")
+    grants.require_known_role(grant.role)
     if grant.kind not in access_pb2.GrantKind.values():
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
     if grant.namespace:

@@ -71,6 +71,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     "Apply": {
         _EDIT: "EnsureCalendar",
         _DEFINE: "EnsureJob EnsureWorkflow Apply SyncSchedules",
+        Rule((ROLE_EDITOR, ROLE_WORKER)): "ReportSchedules",
         _ADMINISTER: "EnsureLimit",
     },
     "Backfill": {_VIEW: "PreviewBackfill GetBackfill ListBackfills", _STOP: "CancelBackfill", _START: "CreateBackfill"},

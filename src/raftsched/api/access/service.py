@@ -53,6 +53,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             await require_level(
                 levels.GRANT_LIFECYCLE, self._gate, context, "replace" if request.replace else "reinstate"
             )
+        if (level := grants.ROLES[put.grant.role].level) > levels.GRANTS:
+            await require_level(level, self._gate, context, "grant.role")
         if await self._state_to_check(context) is None:
             # At level 3 the whole command becomes the stored row, so it must have no field that 0.3.0 lacks.
             put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))

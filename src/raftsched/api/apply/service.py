@@ -10,6 +10,7 @@ from typing import Any
 
 from raftsched.api.apply.earlier_workers import plan_apply
 from raftsched.api.apply.rollout import Rollout
+from raftsched.api.apply.schedule_reports import report_schedules
 from raftsched.api.apply.task_schedules import TaskSchedules
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -55,6 +56,12 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         request.namespace = request.namespace or DEFAULT_NAMESPACE
         validate.check_namespace(request.namespace)
         return await self._task_schedules.sync(request, context)
+
+    async def ReportSchedules(
+        self, request: apply_pb2.ReportSchedulesRequest, context: RpcContext
+    ) -> apply_pb2.ReportSchedulesResponse:
+        request.schedule_namespace = request.schedule_namespace or DEFAULT_NAMESPACE
+        return await report_schedules(self._gate, request, context)
 
     async def EnsureJob(self, request: apply_pb2.EnsureJobRequest, context: RpcContext) -> apply_pb2.EnsureJobResponse:
         result = await self._ensure(request, "job", request.job.namespace, context)

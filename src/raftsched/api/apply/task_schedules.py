@@ -104,6 +104,13 @@ class TaskSchedules:
         return SyncSchedulesResponse(results=results, orphans=planner.orphans, index=self._gate.response_index)
 
 
+def schedule_of(job: job_pb2.Job) -> TaskSchedule:
+    """Returns what the cluster records of a task's schedule. The job must have its namespace."""
+    series = job.cron if job.HasField("cron") else job.interval
+    is_finite = bool(job.max_runs) or series.HasField("end") or job.HasField("end_delay")
+    return TaskSchedule(name=job.name, definition=keys.digest_key((canonical_bytes(job),)), is_finite=is_finite)
+
+
 def _checked_version(request: SyncSchedulesRequest) -> TaskVersion:
     """Returns the version of the request's tasks, and fills in the namespaces of its jobs. Raises InvalidField."""
     tasks = request.tasks
@@ -120,9 +127,7 @@ def _checked_version(request: SyncSchedulesRequest) -> TaskVersion:
         if not recurs(job):
             raise InvalidField("needs a cron or an interval", field=f"jobs[{number}].schedule")
         job.namespace = job.namespace or request.namespace
-        series = job.cron if job.HasField("cron") else job.interval
-        is_finite = bool(job.max_runs) or series.HasField("end") or job.HasField("end_delay")
-        version.schedules.add(name=job.name, definition=keys.digest_key((canonical_bytes(job),)), is_finite=is_finite)
+        version.schedules.append(schedule_of(job))
     version.schedules.sort(key=lambda one: one.name)
     if version.ByteSize() > COMMAND_MAX_BYTES:
         raise InvalidField(f"make a log entry of more than {COMMAND_MAX_BYTES:,} bytes", field="names")

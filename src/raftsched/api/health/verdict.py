@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import dead_letter_problems, failing_problems
 from raftsched.api.health.nodes import node_problems
+from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
 from raftsched.api.ports import Core
@@ -102,14 +103,16 @@ class HealthChecker:
             failing = failing_jobs(view, now_ms)
             figures = queue_figures(view, machine.queues, now_ms)
             unserved, is_partial = unserved_problems(view, machine, figures, now_ms)
+            unregistered, has_unread_reports = schedule_problems(view)
             problems = [
                 *alerting.channel_problems(view),
                 *failing_problems(view, failing),
                 *unserved,
+                *unregistered,
                 *dead_letter_problems(view),
                 *alerting.rule_problems(view),
             ]
-            is_partial |= failing.is_partial
+            is_partial |= failing.is_partial or has_unread_reports
             work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
             alarms, index = alerting.open_alarms(view), view.state().applied_index

@@ -97,6 +97,7 @@ ROUTES = (
     Route("POST", "/api/limits:ensure", "Apply.EnsureLimit"),
     Route("POST", "/api/apply", "Apply.Apply"),
     Route("POST", "/api/schedules:sync", "Apply.SyncSchedules"),
+    Route("POST", "/api/schedules:report", "Apply.ReportSchedules"),
     Route("GET", "/api/alerts", "Alert.ListAlerts"),
     Route("GET", "/api/alert-rules", "Alert.ListAlertRules"),
     Route("PUT", "/api/alert-rules/{name=rule.name}", "Alert.PutAlertRule"),

@@ -80,6 +80,7 @@ def create(
     \b
     Examples:
       raftsched token create --role admin ann > ann.token
+      raftsched token create --role application --namespace shop --queue mail shop
       raftsched token create --role editor --namespace shop --queue mail shop-api
       raftsched token create --role worker --namespace shop --queue mail --expires-in 90d shop-workers
       raftsched token create --role editor --namespace shop --queue mail --replace --overlap 1h shop-api

@@ -9,11 +9,12 @@ from typing import Self, TypeVar
 from raftsched.cli.local.processes import Child, node_arguments, stop_children, taken_port
 from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.cli.setup.directory import ADMIN, WORKERS, ClusterDirectory
+from raftsched.cli.setup.directory import ADMIN, APPLICATION, WORKERS, ClusterDirectory
 from raftsched.client import NO_TLS, ClusterStatus, NodeHealth, SyncClient, TlsFiles
 from raftsched.client.errors import RaftschedError, Unauthenticated
 from raftsched.node.http_settings import is_loopback
 from raftsched.raft.peer_connection import split_address
+from raftsched.v1.access_pb2 import ROLE_APPLICATION
 
 T = TypeVar("T")
 
@@ -216,10 +217,17 @@ class ProtectedCluster(ProcessCluster):
 
         credentials, token = TlsFiles(files.authority), files.token(ADMIN)
         probe = SyncClient(list(addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=credentials, token=token)
+        # False for a directory from 0.4.0, whose application has the role editor.
+        self._application_may_run_jobs = any(one.grant.role == ROLE_APPLICATION for one in config.auth.initial_grants)
+        # The environment file that each worker has its token from, by the worker's name.
+        self.token_files: dict[str, Path] = {}
         super().__init__(files.path, config.cluster_id, addresses, arguments, probe)
 
     def start_worker(self, name: str, arguments: Sequence[str], environment: dict[str, str] | None = None) -> Child:
-        access = {"RAFTSCHED_TLS_AUTHORITY": str(self.files.authority), "RAFTSCHED_TOKEN": self.files.token(WORKERS)}
+        # Shell commands get no right to create jobs.
+        holder = APPLICATION if "--shell" not in arguments and self._application_may_run_jobs else WORKERS
+        self.token_files[name] = self.files.environment_file(holder)
+        access = {"RAFTSCHED_TLS_AUTHORITY": str(self.files.authority), "RAFTSCHED_TOKEN": self.files.token(holder)}
         return super().start_worker(name, arguments, access | (environment or {}))
 
 

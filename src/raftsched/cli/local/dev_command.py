@@ -22,7 +22,7 @@ from raftsched.cli.local.processes import ProcessEnded
 from raftsched.cli.parsing.values import HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.setup.addresses import parse_nodes
-from raftsched.cli.setup.directory import ADMIN, WORKERS, ClusterDirectory, Plan
+from raftsched.cli.setup.directory import ADMIN, ClusterDirectory, Plan
 from raftsched.client.errors import Unauthenticated
 
 DEFAULT_BASE_PORT = 7101
@@ -135,8 +135,9 @@ def dev(
                 raise Failure(error.message, advice=advice) from error
             except (ProcessEnded, WaitTimedOut) as error:
                 advice = "read the log; the other processes have been stopped"
-                if isinstance(cluster, ProtectedCluster) and not all(worker.alive for worker in cluster.workers):
-                    file = cluster.files.environment_file(WORKERS)
+                ended = [worker.name for worker in cluster.workers if not worker.alive]
+                if isinstance(cluster, ProtectedCluster) and ended:
+                    file = cluster.token_files[ended[0]]
                     advice += f". If the worker's token was refused, put a valid one into {file}"
                 cluster.stop()
                 raise Failure(str(error), advice=advice) from error

@@ -56,8 +56,8 @@ def init(
     on this machine, and `raftsched dev --data DIRECTORY` runs it.
 
     DIRECTORY gets a directory of settings and certificates for each node, and an environment file each for the admin,
-    an application and its workers. The cluster uses TLS, a cluster secret and tokens from its first start. No file is
-    ever overwritten. See docs/operating/install.md.
+    an application with its workers, and workers that must not create jobs. The cluster uses TLS, a cluster secret and
+    tokens from its first start. No file is ever overwritten. See docs/operating/install.md.
 
     \b
     Examples:
@@ -99,8 +99,8 @@ def _summary(directory: Path, plan: Plan) -> str:
     scope = f"namespace {plan.namespace}, queues {', '.join(plan.queues)}"
     contents = {f"node-{number}/": f"the node at {node}" for number, node in enumerate(plan.nodes, start=1)} | {
         f"{ADMIN}.env": "an admin's token",
-        f"{APPLICATION}.env": f"an editor's token: {scope}",
-        f"{WORKERS}.env": f"a worker's token: {scope}",
+        f"{APPLICATION}.env": f"a token that sends, schedules and runs tasks: {scope}",
+        f"{WORKERS}.env": f"a token that only runs jobs: {scope}",
         "certs/": "the CA; keep its key off the nodes' machines",
     }
     if plan.nodes[0].is_local:

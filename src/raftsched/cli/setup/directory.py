@@ -155,7 +155,11 @@ def _settings(number: int, nodes: Sequence[NodeAddress], cluster_id: str) -> str
 def _initial_tokens(plan: Plan, tokens: Mapping[str, str]) -> str:
     scope: dict[str, Any] = {} if plan.namespace == grants.ANY else {"namespace": plan.namespace}
     scope["queues"] = list(plan.queues)
-    roles = {ADMIN: {"role": "admin"}, APPLICATION: {"role": "editor"} | scope, WORKERS: {"role": "worker"} | scope}
+    roles = {
+        ADMIN: {"role": "admin"},
+        APPLICATION: {"role": "application"} | scope,
+        WORKERS: {"role": "worker"} | scope,
+    }
     tables = {name: role | {"sha256": grants.token_hash(tokens[name]).hex()} for name, role in roles.items()}
     try:
         for name, table in tables.items():

@@ -3,14 +3,15 @@ from enum import StrEnum
 
 
 class Role(StrEnum):
-    """A set of calls that a caller may make. VIEWER, OPERATOR, EDITOR and ADMIN are in ascending order: each includes
-    the permissions of the roles before it.
+    """A set of calls that a caller may make. Each of VIEWER, OPERATOR, EDITOR and ADMIN includes the permissions of
+    those before it. A higher number does not mean more permissions.
 
     * VIEWER: May read.
     * OPERATOR: May also pause, resume, trigger, retry, replay and cancel.
     * EDITOR: May also create, update and delete.
     * ADMIN: May also manage grants, limits, alert channels, members and backups, and act as a worker.
     * WORKER: May run executions, claim dedup keys and read results.
+    * APPLICATION: May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
     """
 
     __module__ = "raftsched.client.access"
@@ -21,6 +22,7 @@ class Role(StrEnum):
     EDITOR = "EDITOR"
     ADMIN = "ADMIN"
     WORKER = "WORKER"
+    APPLICATION = "APPLICATION"
 
 
 class AccessMode(StrEnum):

@@ -31,6 +31,7 @@ class HealthProblemKind(StrEnum):
       Since 0.5.0.
     * DISK_FILLING: A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
     * SIZE_BUDGET: The state stays larger than its size budget. Since 0.5.0.
+    * UNREGISTERED_SCHEDULE: A running worker has a task whose schedule it could not register. Since 0.5.0.
     """
 
     __module__ = "raftsched.client.health"
@@ -47,3 +48,4 @@ class HealthProblemKind(StrEnum):
     NODE_OVERLOADED = "NODE_OVERLOADED"
     DISK_FILLING = "DISK_FILLING"
     SIZE_BUDGET = "SIZE_BUDGET"
+    UNREGISTERED_SCHEDULE = "UNREGISTERED_SCHEDULE"

@@ -4,7 +4,9 @@ A worker calls SyncSchedules in *rounds*: at its start, and then every few secon
 tasks only when the node asks for them. state/queries/task_schedules.py has the rules. While the cluster is below level
 5, each round falls back to `earlier/votes.py`.
 
-Only `keep_registered` uses asyncio. The other coroutines also run without an event loop.
+A round that the cluster refuses is reported with ReportSchedules, so that the cluster's health shows it.
+
+Only `keep_registered` and `keep_trying` use asyncio. The other coroutines also run without an event loop.
 """
 
 import asyncio
@@ -26,6 +28,10 @@ from raftsched.v1 import apply_pb2
 logger = logging.getLogger(__name__)
 
 ROUND_S = 4.0
+# The time between the rounds of a worker whose token does not allow them.
+DENIED_ROUND_S = 30.0
+# The roles that may register schedules. The table of roles is in model/grants.py, which the SDK cannot import.
+_EDITING_ROLES = (Role.EDITOR, Role.APPLICATION, Role.ADMIN)
 # The time that a call may take for each schedule, in addition to the client's timeout.
 _SCHEDULE_S = 0.02
 
@@ -56,6 +62,8 @@ class Registrar:
         self._is_starting = True
         # The schedules without a task that have been logged.
         self._orphans: set[str] = set()
+        # The cluster's refusal of the latest round, until a round succeeds.
+        self.refusal: RaftschedError | None = None
 
     async def register(self, client: Client) -> list[Ensured]:
         """Makes every change at once, whatever workers run, and returns the effect on each schedule."""
@@ -69,20 +77,58 @@ class Registrar:
     async def run_round(self, client: Client, session: int) -> list[Ensured]:
         """Runs one round of a worker, and returns the effects on the schedules that it has applied or removed."""
         if not self.rounds and not self.is_needed and not await _may_edit(client):
-            raise PermissionDenied("Registering schedules needs the role editor.")
+            raise PermissionDenied("Registering schedules needs the role application or editor.")
+        if isinstance(self.refusal, PermissionDenied) and not await _may_edit(client):
+            await self._report(client, session, self.refusal)
+            raise self.refusal.with_traceback(None)
+        try:
+            effects = await self._sync_or_vote(client, session)
+        except RaftschedError as error:
+            if not error.retryable and not self.ends_worker(error):
+                self.refusal = error
+                await self._report(client, session, error)
+            raise
+        if self.refusal is not None and await self._report(client, session, None):
+            self.refusal = None
+        self.rounds += 1
+        return effects
+
+    def ends_worker(self, error: Exception) -> bool:
+        """Whether the error shows an invalid schedule at the worker's start. Later, no error may end the worker."""
+        return isinstance(error, InvalidField) and self.is_needed and not self.rounds and self.refusal is None
+
+    async def _sync_or_vote(self, client: Client, session: int) -> list[Ensured]:
         try:
             if self._voter.superseded:
                 # If the level rises during a rollout, declaring would make this older version the newest.
-                effects = await self._vote(client)
-            else:
-                effects = await self._sync(client, session, with_tasks=self._is_starting)
+                return await self._vote(client)
+            return await self._sync(client, session, with_tasks=self._is_starting)
         except NodeTooOld:
-            effects = await self._vote(client)
+            return await self._vote(client)
         except RaftschedError:
             self._voter.forget_votes()
             raise
-        self.rounds += 1
-        return effects
+
+    async def _report(self, client: Client, session: int, refusal: RaftschedError | None) -> bool:
+        """Tells the cluster why the schedules are not registered, or with None that they are.
+
+        Returns False if the report should be repeated.
+        """
+        if not self.has_schedules:
+            return True
+        request = build(apply_pb2.ReportSchedulesRequest, session=session, schedule_namespace=client.namespace)
+        try:
+            if refusal is not None:
+                request.reason, request.error = refusal.reason, str(refusal)
+                request.jobs.extend(self._task_set(client.namespace).jobs)
+            for job in request.jobs:
+                # The token may have no role in this namespace.
+                job.ClearField("namespace")
+            await client._call(lambda stubs: stubs.apply.ReportSchedules, request)
+        except RaftschedError as error:
+            logger.debug("the cluster has not taken the report about the schedules: %s", error)
+            return not error.retryable
+        return True
 
     async def _vote(self, client: Client) -> list[Ensured]:
         effects = await self._voter.run_round(client)
@@ -126,12 +172,12 @@ async def keep_registered(registrar: Registrar, run_round: Callable[[], Awaitabl
     Raises InvalidField for an invalid schedule. Other errors are only logged, because they must not stop the worker.
     """
     # A lasting error is logged once, and not in every round.
-    logged: type[Exception] | None = None
+    logged: type[Exception] | None = type(registrar.refusal) if registrar.refusal else None
     while True:
         try:
             effects = await run_round()
         except Exception as error:
-            if isinstance(error, InvalidField) and registrar.is_needed and not registrar.rounds:
+            if registrar.ends_worker(error):
                 raise
             # A missing permission is logged as an error only if this code has schedules. Otherwise the round would only
             # have pruned old ones.
@@ -150,6 +196,17 @@ async def keep_registered(registrar: Registrar, run_round: Callable[[], Awaitabl
         await asyncio.sleep(ROUND_S)
 
 
+async def keep_trying(registrar: Registrar, run_round: Callable[[], Awaitable[list[Ensured]]]) -> None:
+    """Like `keep_registered`, but a worker with schedules goes on after a denial, at a slower pace.
+
+    Its grant may be extended while it runs, and a new session needs the report again.
+    """
+    await keep_registered(registrar, run_round)
+    while registrar.has_schedules:
+        await asyncio.sleep(DENIED_ROUND_S)
+        await keep_registered(registrar, run_round)
+
+
 async def _may_edit(client: Client) -> bool:
     """Whether the client's role allows `apply` in the client's namespace.
 
@@ -160,4 +217,4 @@ async def _may_edit(client: Client) -> bool:
         grant = (await client.who_am_i()).grant
     except NodeTooOld:
         return True
-    return grant is None or (grant.role in (Role.EDITOR, Role.ADMIN) and grant.namespace in ("", client.namespace))
+    return grant is None or (grant.role in _EDITING_ROLES and grant.namespace in ("", client.namespace))

@@ -22,7 +22,7 @@ from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.schedules import Registrar, keep_registered
+from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -487,7 +487,7 @@ class Worker(TaskApp):
         if self._tasks or self._has_schedules:
             try:
                 registrar = self._registrar()
-                await keep_registered(registrar, partial(self._run_schedule_round, registrar, link))
+                await keep_trying(registrar, partial(self._run_schedule_round, registrar, link))
             except InvalidField as error:
                 if not link.failed.done():
                     link.failed.set_result(error)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)raftsched/internal/v1/task_versions.proto\x12\x15raftsched.internal.v1\"g\n\x0c\x44\x65\x63lareTasks\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\x04\x12\x33\n\x07version\x18\x03 \x01(\x0b\x32\".raftsched.internal.v1.TaskVersion\"\x9b\x01\n\x0bTaskVersion\x12\x13\n\x0b\x61pplication\x18\x01 \x01(\t\x12\x1e\n\x16\x61pplication_is_derived\x18\x02 \x01(\x08\x12\r\n\x05tasks\x18\x03 \x03(\t\x12\x10\n\x08packages\x18\x04 \x03(\t\x12\x36\n\tschedules\x18\x05 \x03(\x0b\x32#.raftsched.internal.v1.TaskSchedule\"C\n\x0cTaskSchedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\ndefinition\x18\x02 \x01(\x0c\x12\x11\n\tis_finite\x18\x03 \x01(\x08\"U\n\x0cTaskVersions\x12\x33\n\x04uses\x18\x01 \x03(\x0b\x32%.raftsched.internal.v1.TaskVersionUse\x12\x10\n\x08revision\x18\x02 \x01(\x04\"D\n\x0eTaskVersionUse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x10\n\x08sessions\x18\x02 \x01(\r\x12\x10\n\x08since_ms\x18\x03 \x01(\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)raftsched/internal/v1/task_versions.proto\x12\x15raftsched.internal.v1\"g\n\x0c\x44\x65\x63lareTasks\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\x04\x12\x33\n\x07version\x18\x03 \x01(\x0b\x32\".raftsched.internal.v1.TaskVersion\"\x9b\x01\n\x0bTaskVersion\x12\x13\n\x0b\x61pplication\x18\x01 \x01(\t\x12\x1e\n\x16\x61pplication_is_derived\x18\x02 \x01(\x08\x12\r\n\x05tasks\x18\x03 \x03(\t\x12\x10\n\x08packages\x18\x04 \x03(\t\x12\x36\n\tschedules\x18\x05 \x03(\x0b\x32#.raftsched.internal.v1.TaskSchedule\"C\n\x0cTaskSchedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\ndefinition\x18\x02 \x01(\x0c\x12\x11\n\tis_finite\x18\x03 \x01(\x08\"U\n\x0cTaskVersions\x12\x33\n\x04uses\x18\x01 \x03(\x0b\x32%.raftsched.internal.v1.TaskVersionUse\x12\x10\n\x08revision\x18\x02 \x01(\x04\"D\n\x0eTaskVersionUse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x10\n\x08sessions\x18\x02 \x01(\r\x12\x10\n\x08since_ms\x18\x03 \x01(\x03\"t\n\x0fReportSchedules\x12\x0f\n\x07session\x18\x01 \x01(\x04\x12\x19\n\x11session_namespace\x18\x02 \x01(\t\x12\x35\n\x06report\x18\x03 \x01(\x0b\x32%.raftsched.internal.v1.ScheduleReport\"\x8c\x01\n\x0eScheduleReport\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x36\n\tschedules\x18\x02 \x03(\x0b\x32#.raftsched.internal.v1.TaskSchedule\x12\x10\n\x08has_more\x18\x03 \x01(\x08\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\r\n\x05\x65rror\x18\x05 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,4 +41,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TASKVERSIONS']._serialized_end=485
   _globals['_TASKVERSIONUSE']._serialized_start=487
   _globals['_TASKVERSIONUSE']._serialized_end=555
+  _globals['_REPORTSCHEDULES']._serialized_start=557
+  _globals['_REPORTSCHEDULES']._serialized_end=673
+  _globals['_SCHEDULEREPORT']._serialized_start=676
+  _globals['_SCHEDULEREPORT']._serialized_end=816
 # @@protoc_insertion_point(module_scope)

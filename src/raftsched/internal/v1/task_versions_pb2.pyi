@@ -56,3 +56,27 @@ class TaskVersionUse(_message.Message):
     sessions: int
     since_ms: int
     def __init__(self, digest: _Optional[bytes] = ..., sessions: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
+
+class ReportSchedules(_message.Message):
+    __slots__ = ("session", "session_namespace", "report")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    SESSION_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    REPORT_FIELD_NUMBER: _ClassVar[int]
+    session: int
+    session_namespace: str
+    report: ScheduleReport
+    def __init__(self, session: _Optional[int] = ..., session_namespace: _Optional[str] = ..., report: _Optional[_Union[ScheduleReport, _Mapping]] = ...) -> None: ...
+
+class ScheduleReport(_message.Message):
+    __slots__ = ("namespace", "schedules", "has_more", "reason", "error")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    HAS_MORE_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    schedules: _containers.RepeatedCompositeFieldContainer[TaskSchedule]
+    has_more: bool
+    reason: str
+    error: str
+    def __init__(self, namespace: _Optional[str] = ..., schedules: _Optional[_Iterable[_Union[TaskSchedule, _Mapping]]] = ..., has_more: bool = ..., reason: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...

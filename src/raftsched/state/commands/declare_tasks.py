@@ -1,10 +1,10 @@
-"""Applies DeclareTasks, and withdraws a session's declaration when the session drains or ends.
+"""Applies DeclareTasks and ReportSchedules, and withdraws both when their session drains or ends.
 
 This only records which versions of an application's tasks are running. state/queries/task_schedules.py decides from
 that record which schedules are live.
 """
 
-from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskVersions, TaskVersionUse
+from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedules, TaskVersions, TaskVersionUse
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, TooManyRequests
 from raftsched.state.context import ApplyContext
@@ -17,6 +17,8 @@ RUNNING_MAX = 1_000
 STOPPED_MAX = 64
 # A worker needs only one namespace. Allowing more keeps an editor of another namespace from taking its place.
 _NAMESPACES_OF_SESSION_MAX = 16
+# The API cuts a report to less than this.
+_REPORT_MAX_BYTES = 16_384
 
 
 def apply_declare_tasks(context: ApplyContext, command: DeclareTasks) -> Done:
@@ -57,8 +59,29 @@ def apply_declare_tasks(context: ApplyContext, command: DeclareTasks) -> Done:
     return Done()
 
 
+def apply_report_schedules(context: ApplyContext, command: ReportSchedules) -> Done:
+    """Replaces the session's report. Ignores a session that has ended, is draining or is another namespace's.
+
+    Raises InvalidField.
+    """
+    if len(report := command.report.SerializeToString()) > _REPORT_MAX_BYTES:
+        raise InvalidField(f"must have at most {_REPORT_MAX_BYTES:,} bytes", field="report")
+    if task_versions.may_report(context.writer, command.session, command.session_namespace):
+        if command.report.schedules:
+            context.writer.put(context.tables.task_versions, task_versions.report_key(command.session), report)
+        else:
+            _delete_report(context, command.session)
+    return Done()
+
+
+def _delete_report(context: ApplyContext, session: int) -> None:
+    if task_versions.get_report(context.writer, session).schedules:
+        context.writer.delete(context.tables.task_versions, task_versions.report_key(session))
+
+
 def withdraw(context: ApplyContext, session: int) -> None:
-    """Removes the session's declarations, if it has any."""
+    """Removes the session's declarations and its report, if it has any."""
+    _delete_report(context, session)
     for namespace, digest in task_versions.of_session(context.writer, session).items():
         context.writer.delete(context.tables.task_versions, task_versions.session_key(session, namespace))
         versions = task_versions.of_namespace(context.writer, namespace)

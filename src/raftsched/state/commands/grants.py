@@ -32,7 +32,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
     A replacement that changes nothing writes nothing, so a deployment may repeat it without ending any stream.
     """
     access, name, token = context.access, command.grant.name, command.token_sha256
-    _check(command)
+    _check(command, context.level)
     # This comes before NameTaken, to which the command line of 0.3.0 responds by revoking the name's valid token.
     revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
     if revoked is not None and not (command.reinstate or _completes_replacement(context, command, revoked)):
@@ -112,12 +112,11 @@ def forget_expired(context: ApplyContext, until_ms: int, limit: int) -> int:
     return len(names)
 
 
-def _check(command: grants_pb2.PutGrant) -> None:
+def _check(command: grants_pb2.PutGrant, level: int) -> None:
     grant = command.grant
     if not 1 <= len(grant.name) <= grants.NAME_MAX_LENGTH:
         raise InvalidField(f"must have 1–{grants.NAME_MAX_LENGTH} characters", field="grant.name")
-    if not grant.role or grant.role not in access_pb2.Role.values():
-        raise InvalidField("must be VIEWER, OPERATOR, EDITOR, ADMIN or WORKER", field="grant.role")
+    grants.require_known_role(grant.role, level)
     if not grant.kind or grant.kind not in access_pb2.GrantKind.values():
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
     if len(command.token_sha256) != (grants.HASH_BYTES if grant.kind == access_pb2.GRANT_KIND_TOKEN else 0):

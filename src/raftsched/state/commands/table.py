@@ -27,7 +27,7 @@ from raftsched.state.commands.cancel_execution import apply_cancel_execution, ap
 from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
 from raftsched.state.commands.create_many import apply_create_many
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
-from raftsched.state.commands.declare_tasks import apply_declare_tasks
+from raftsched.state.commands.declare_tasks import apply_declare_tasks, apply_report_schedules
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
 from raftsched.state.commands.fire import apply_fire
@@ -143,6 +143,7 @@ APPLY: dict[str, Apply] = {
     "lease_many": apply_lease_many,
     "create_many": apply_create_many,
     "declare_tasks": apply_declare_tasks,
+    "report_schedules": apply_report_schedules,
     "amend_journal": journal.apply_amend_journal,
 }
 # The callbacks that are notified when executions finish, in this order.

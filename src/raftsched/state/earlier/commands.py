@@ -43,6 +43,7 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
         "evict": None,
         "create_many": None,
         "declare_tasks": None,
+        "report_schedules": None,
         "amend_journal": None,
     },
     levels.LEVEL_3: {

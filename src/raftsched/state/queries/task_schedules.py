@@ -42,6 +42,17 @@ def running_schedules(view: View, namespace: str) -> set[str]:
     return {one.name for digest in running for one in task_versions.get_version(view, namespace, digest).schedules}
 
 
+def is_registered(view: View, namespace: str, schedule: TaskSchedule) -> bool:
+    """Whether a worker or a deployment script has registered the schedule, and its job has not been ended by hand."""
+    declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, schedule.name))
+    if declared is None or not f"{declared.owner}.".startswith(f"{namespace}/{UNNAMED}."):
+        return False
+    job_row = job_table.get(view, keys.pack_id(declared.id))
+    exists = job_row is not None and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
+    # A release before 0.5.0 has recorded no definition.
+    return declared.task_definition in (b"", schedule.definition) and (exists or schedule.is_finite)
+
+
 def _without_module(task: str) -> tuple[str, str]:
     """Returns a task's package and function: ("shop", "bill") for both "shop.tasks.bill" and "shop.bill"."""
     module, _, function = task.rpartition(".")

@@ -41,7 +41,7 @@ LEAST_ROLES = (
     (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
-OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait"
+OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules"
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
@@ -54,6 +54,8 @@ Outcome = tuple[str, str]
 def is_allowed(role: Role, name: str, *, in_namespace: bool) -> bool:
     if in_namespace and re.fullmatch(OF_CLUSTER, name):
         return False
+    if role is Role.APPLICATION:
+        return any(is_allowed(part, name, in_namespace=in_namespace) for part in (Role.EDITOR, Role.WORKER))
     if role is Role.WORKER:
         return bool(re.fullmatch(OF_WORKERS, name))
     return RANKS.index(role) >= next(rank for pattern, rank in LEAST_ROLES if re.fullmatch(pattern, name))

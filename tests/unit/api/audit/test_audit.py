@@ -40,7 +40,7 @@ START = datetime.fromtimestamp(START_MS / 1000, UTC)
 READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup")
 # Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
-UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren"}
+UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren", "ReportSchedules"}
 # These changes are made by Raft, not by a command. They have separate tests below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 # The audit records of these calls are built from their plan, in `ensured_record`.

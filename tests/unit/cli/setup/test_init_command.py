@@ -35,7 +35,7 @@ def test_each_node_gets_a_directory_that_works_by_itself(tmp_path: Path) -> None
             for one in config.auth.initial_grants
         ] == [
             ("admin", "", ["*"], grants.token_hash(files.token("admin"))),
-            ("editor", "shop", ["mail"], grants.token_hash(files.token("application"))),
+            ("application", "shop", ["mail"], grants.token_hash(files.token("application"))),
             ("worker", "shop", ["mail"], grants.token_hash(files.token("workers"))),
         ]
 

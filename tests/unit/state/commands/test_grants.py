@@ -15,6 +15,7 @@ from raftsched.v1.access_pb2 import (
     GRANT_KIND_PERSON,
     GRANT_KIND_TOKEN,
     ROLE_ADMIN,
+    ROLE_APPLICATION,
     ROLE_EDITOR,
     Grant,
 )
@@ -144,3 +145,11 @@ def test_an_expired_grant_goes_after_a_month_or_when_its_place_is_needed(
     node.want(Done, RevokeGrant(name="*"))
     node.reclaim_all()
     assert set(node.machine.access.by_name) == {"c"}
+
+
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+def test_the_role_application_needs_level_5(tmp_path: Path, level: int) -> None:
+    node, command = Node(tmp_path / "state", level=level), put("shop", "a")
+    command.grant.role = ROLE_APPLICATION
+    node.refused(InvalidField, command)
+    node.machine.close()

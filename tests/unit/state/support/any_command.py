@@ -9,7 +9,7 @@ from hypothesis.stateful import invariant, precondition, rule
 from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
-from raftsched.internal.v1.task_versions_pb2 import DeclareTasks
+from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedules
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.grants import is_cluster_admin, token_hash
 from raftsched.model.transitions import TERMINAL
@@ -110,7 +110,7 @@ class AnyCommand(AnyOrder):
     @rule(
         name=st.sampled_from("ab"),
         token=st.sampled_from(["", "x", "y", "z"]),
-        role=st.sampled_from([access_pb2.ROLE_VIEWER, access_pb2.ROLE_ADMIN]),
+        role=st.sampled_from([access_pb2.ROLE_VIEWER, access_pb2.ROLE_ADMIN, access_pb2.ROLE_APPLICATION]),
         options=st.fixed_dictionaries(
             {"replace": st.booleans(), "reinstate": st.booleans(), "overlap_ms": st.sampled_from([0, 5_000])}
         ),
@@ -126,6 +126,7 @@ class AnyCommand(AnyOrder):
         had_admin = machine.access.mode != access_pb2.ACCESS_MODE_ENFORCE or self._has_admin()
         if isinstance(self.node.do(put if token else grants_pb2.RevokeGrant(name=name)), Done):
             assert (name in machine.access.by_name) == bool(token)
+            assert not token or role != access_pb2.ROLE_APPLICATION or machine.level > 4
         self.node.do(grants_pb2.SetAccessMode(mode=mode))
         if machine.level > 3 and had_admin and machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE:
             assert self._has_admin()
@@ -159,6 +160,13 @@ class AnyCommand(AnyOrder):
         declared = [task_versions.of_session(view, one).get(namespace) for one in self.node.machine.sessions]
         counted = [use.digest for use in task_versions.of_namespace(view, namespace).uses for _ in range(use.sessions)]
         assert sorted(counted) == sorted(filter(None, declared))
+
+    @precondition(lambda self: self.node.machine.level > 4)
+    @rule(namespace=st.sampled_from(["", "shop"]), names=st.text("ab", max_size=2), session=st.integers(0, 4))
+    def report_schedules(self, namespace: str, names: str, session: int) -> None:
+        report = {"schedules": [{"name": name} for name in names]}
+        self.node.want(Done, ReportSchedules(session=session, session_namespace=namespace, report=report))
+        assert {one for one, _ in task_versions.reports(self.node.machine.view())} <= {*self.node.machine.sessions}
 
     @precondition(lambda self: self.node.machine.level > 3)
     @rule(options=POLICIES)
