@@ -49,6 +49,10 @@ services:
       - |
         umask 077
         cd /etc/raftsched
+        # Only a new installation gets the role application, so that no existing token gains rights.
+        role=application
+        [ ! -s node/cluster.secret ] || role=worker
+        [ -s node/worker.role ] || echo $$role > node/worker.role
         for file in node/cluster.secret node/admin.token worker/worker.token; do
           [ -s "$$file" ] || raftsched certs secret > "$$file"
         done
@@ -72,10 +76,11 @@ services:
     ports: ["127.0.0.1:7103:7100", "127.0.0.1:8103:8100"]
     volumes: ["data-3:/var/lib/raftsched", "node-secrets:/etc/raftsched/node:ro"]
 
-  # Grants the role `worker` to the generated worker token.
+  # Grants the role in worker.role to the generated worker token.
   worker-token:
     <<: *container
-    command: [token, create, workers, --role=worker, --queue=*, --from-file=/etc/raftsched/worker/worker.token, --replace]
+    entrypoint: [sh, -ec, 'raftsched token create "$$@" --role="$$(cat /etc/raftsched/node/worker.role)"', sh]
+    command: [workers, --queue=*, --from-file=/etc/raftsched/worker/worker.token, --replace]
     environment: *admin
     depends_on:
       node-1: {condition: service_healthy}
@@ -92,7 +97,7 @@ services:
       node-1: {condition: service_healthy}
     volumes: ["node-secrets:/etc/raftsched/node:ro", "schedules-secrets:/etc/raftsched/worker"]
 
-  # Registers the schedules of the application's tasks, which the worker's role does not allow.
+  # Registers the schedules of the application's tasks, which the role `worker` does not allow.
   schedules:
     <<: *container
     profiles: [worker]

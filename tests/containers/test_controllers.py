@@ -88,6 +88,17 @@ def site(runtime: Runtime, tmp_path: Path) -> Iterator[Site]:
         yield Site(kubernetes, runtime)
 
 
+def worker_role(site: Site) -> str:
+    return site.kubernetes.call(f"{CORE}/secrets/{NAME}")["metadata"]["annotations"]["raftsched/worker-role"]
+
+
+def test_a_new_installation_keeps_the_role_application(site: Site) -> None:
+    site.helm("install", "jobs", CHART)
+    site.wait_for_rollout()
+    site.helm(*UPGRADE)
+    assert worker_role(site) == "application"
+
+
 def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Site) -> None:
     site.helm("install", "jobs", RELEASED_CHART, "--set=workers.args={app:app},workers.replicas=0")
     site.wait_for_rollout()
@@ -96,6 +107,7 @@ def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Si
     site.wait_for_rollout()
     assert site.secret().items() > released.items()
     assert len(set(site.secret().values())) == 4
+    assert worker_role(site) == "worker"
     site.helm(*UPGRADE, "--set=workers.replicas=1,workers.graceSeconds=5,workers.serviceAccount.create=true")
     site.wait(lambda: any("ticked" in site.log(pod) for pod in site.kubelet.pods.values()), "the schedule runs")
     assert "missing" in site.refusal(*UPGRADE, "--set=workers.args={missing:app}")

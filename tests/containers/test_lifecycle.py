@@ -114,7 +114,7 @@ def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(
     command("certs", "init", "--dir", tmp_path)
     command("certs", "issue", "nodes", *(f"--host=jobs-raftsched-{n}.{DOMAIN}" for n in (1, 2, 3)), "--dir", tmp_path)
     files = {"ca.crt": "authority.pem", "tls.crt": "nodes.pem", "tls.key": "nodes.key"}
-    values = {"tls": {"secretName": tls}, "workers": {"args": ["app:app"]}}
+    values = {"tls": {"secretName": tls}, "workers": {"args": ["app:app"], "token": {"role": "worker"}}}
     release = Release(runtime, values, {tls: {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
 
     release.start(3)
@@ -192,6 +192,7 @@ def test_the_compose_file_runs_a_job_and_is_restored(runtime: Runtime) -> None:
     for name in ("schedules-token", "schedules"):
         finish(runtime, container(name))
     worker = runtime.start(container("worker"))
+    assert "APPLICATION" in output_of(*runtime.inside(container("worker"), "raftsched", "--json", "auth", "whoami"))
     until(lambda: "ticked" in worker.tail(), "the scheduled task runs", TIMEOUT_S)
     runtime.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
     wait_for_work(runtime)

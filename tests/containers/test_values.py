@@ -1,5 +1,9 @@
 """The chart obeys each value or refuses it, and its guard knows which restarts keep a majority."""
 
+import copy
+import functools
+import json
+import re
 import runpy
 import shutil
 from collections.abc import Iterator
@@ -47,6 +51,7 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
         ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 11}}}, "must not exceed"),
         ({part: {"serviceAccount": {"create": True, "name": "a"}} for part in ("nodes", "workers")}, "already creates"),
         ({"backup": {"enabled": True}}, "backup.existingClaim"),
+        ({"image": {"tag": 2027013112000000001}}, "put that number in quotes"),
     ],
 )
 def test_values_that_cannot_work_are_refused(values: dict[str, Any], reason: str) -> None:
@@ -126,6 +131,65 @@ def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
     pod = rendered(FEATURES)["schedules"]["spec"]
     mounted = {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
     assert mounted == {volume["name"] for volume in pod["volumes"] if "emptyDir" in volume}
+
+
+@pytest.mark.parametrize(
+    ("values", "options", "role"),
+    [
+        ({}, (), "application"),
+        ({}, ("--is-upgrade",), "worker"),
+        ({"existingSecret": "mine"}, (), "worker"),
+        ({"image": {"tag": "0.4.0"}}, (), "worker"),
+        ({"workers": {"args": ["--shell"]}}, (), "worker"),
+        ({"workers": {"token": {"role": "application"}}}, ("--is-upgrade",), "application"),
+    ],
+)
+def test_only_a_new_token_gets_the_role_application_unasked(
+    values: dict[str, Any], options: tuple[str, ...], role: str
+) -> None:
+    (container,) = rendered(values, CHART, *options)["Job"]["spec"]["template"]["spec"]["containers"]
+    assert f"--role={role}" in container["args"]
+
+
+def places(schema: dict[str, Any], definitions: dict[str, Any], path: str = "") -> Iterator[tuple[str, set[str]]]:
+    """Yields the path and the types of each value in the schema. A map gets the one key K."""
+    schema = definitions.get(schema.get("$ref", "").rpartition("/")[2], schema)
+    inner = schema.get("properties", {})
+    if isinstance(schema.get("additionalProperties"), dict):
+        inner = {"K": schema["additionalProperties"]}
+    for key, one in inner.items():
+        yield from places(one, definitions, f"{path}.{key}".lstrip("."))
+    if "pattern" not in schema or re.search(schema["pattern"], "1"):
+        types = schema.get("type", [])
+        yield path, {types} if isinstance(types, str) else {*types}
+
+
+@pytest.mark.parametrize("way", ["--values", "--set", "--set-string"])
+def test_every_number_arrives_whole(way: str) -> None:
+    schema = json.loads((CHART / "values.schema.json").read_text())
+    wanted = {"string"} if way == "--set-string" else {"integer", "number"}
+    paths = [path for path, types in places(schema, schema["definitions"]) if types & wanted]
+    assert {"image.tag", "commonLabels.K", "nodes.env.K", "nodes.storage.size"} <= {*paths}
+    # The numbers ascend, so that minReplicas is below maxReplicas. They are far apart, since the chart adds to one.
+    numbers = {path: 20_270_131 + 100 * place for place, path in enumerate(paths)}
+    values = copy.deepcopy(FEATURES)
+    for section in ("nodes", "workers"):
+        values.setdefault(section, {})["serviceAccount"] = {"create": True}
+    given = {path.replace(".K", f".K{number}"): number for path, number in numbers.items()}
+    if way == "--values":
+        for path, number in given.items():
+            *sections, key = path.split(".")
+            functools.reduce(lambda section, name: section.setdefault(name, {}), sections, values)[key] = number
+    options = [] if way == "--values" else [f"{way}={path}={number}" for path, number in given.items()]
+    command = (tools("render") / "helm", "template", CHART, "--values=-", *options)
+    text = "---\n".join(
+        output_of(*command, f"--set=workers.autoscaling.enabled={scales}", input=json.dumps(values))
+        for scales in ("true", "false")
+    )
+    assert re.findall(r".*\de\+\d.*", text) == []
+    assert [path for path, number in numbers.items() if not re.search(rf"(?<!K){number}", text)] == []
+    objects = json.dumps([*yaml.safe_load_all(text)])
+    assert re.findall(r'"(?:K\d+|value|name|\w+Name)": \d+', objects) == []
 
 
 def test_ending_a_hold_does_not_depend_on_helm_removing_a_key() -> None:

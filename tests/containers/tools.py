@@ -32,7 +32,7 @@ def tools(name: str) -> Path:
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())
 
 
-def rendered(values: Mapping[str, Any], chart: Path = CHART) -> dict[str, Any]:
+def rendered(values: Mapping[str, Any], chart: Path = CHART, *options: str) -> dict[str, Any]:
     """Renders the chart, and returns its objects by kind.
 
     The headless Service has the key "Nodes", and a hook's pod has the name of its component, such as "guard".
@@ -43,7 +43,7 @@ def rendered(values: Mapping[str, Any], chart: Path = CHART) -> dict[str, Any]:
             return one["metadata"]["labels"]["app.kubernetes.io/component"]
         return "Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]
 
-    command = (tools("render") / "helm", "template", "jobs", chart, "--namespace=shop", "--values=-")
+    command = (tools("render") / "helm", "template", "jobs", chart, "--namespace=shop", "--values=-", *options)
     return {key(one): one for one in yaml.safe_load_all(output_of(*command, input=json.dumps(values))) if one}
 
 

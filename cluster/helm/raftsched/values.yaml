@@ -3,7 +3,7 @@
 # The project publishes no image. Build cluster/image/Dockerfile, push it to your registry, and name it here.
 image:
   repository: localhost/raftsched
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Quote a tag that YAML would change, such as "1.10" or "007".
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -69,6 +69,9 @@ workers:
   token:
     queues: ["*"]
     namespace: ""
+    # "application" also lets the workers send tasks and register schedules; "worker" lets them only run jobs. Default:
+    # the token keeps its role. A new installation gets "application", unless it has an existingSecret, --shell or --http.
+    role: ""
   env: {}
   envFrom: []
   # The time that handlers get to finish when their pod stops. It sets a Python worker's --grace, and raises

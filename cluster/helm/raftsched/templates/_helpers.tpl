@@ -8,12 +8,36 @@ lacks may therefore be missing, and the templates repeat its default.
 {{- ternary .Release.Name (printf "%s-raftsched" .Release.Name) (contains "raftsched" .Release.Name) | trunc 40 | trimSuffix "-" -}}
 {{- end }}
 
+{{/*
+A value as text; nothing for null. Helm reads the numbers in a values file as floats, and would print 20270131 as
+2.0270131e+07. So every value that may be a number passes through here, `int` or `toJson`.
+*/}}
+{{- define "raftsched.text" -}}
+{{- if kindIs "float64" . }}
+{{- if or (ge . 9007199254740992.0) (le . -9007199254740992.0) }}
+{{- fail (printf "Helm has rounded a number in the values to %v; put that number in quotes" .) }}
+{{- end }}
+{{- toJson . }}
+{{- else if not (kindIs "invalid" .) }}
+{{- . }}
+{{- end }}
+{{- end }}
+
+{{/* A map as JSON, with its numbers as strings, which Kubernetes demands of labels and annotations. */}}
+{{- define "raftsched.texts" -}}
+{{- $texts := dict }}
+{{- range $key, $value := . }}
+{{- $_ := set $texts $key (ternary $value (include "raftsched.text" $value) (kindIs "invalid" $value)) }}
+{{- end }}
+{{- toJson $texts }}
+{{- end }}
+
 {{- define "raftsched.secret" -}}
 {{- .Values.existingSecret | default (include "raftsched.name" .) -}}
 {{- end }}
 
 {{- define "raftsched.image" -}}
-{{- .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion -}}
+{{- .Values.image.repository }}:{{ include "raftsched.text" .Values.image.tag | default .Chart.AppVersion -}}
 {{- end }}
 
 {{/* The labels that select a component's pods, which are immutable. Arguments: the root context and the component. */}}
@@ -27,7 +51,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- define "raftsched.labels" -}}
 {{- $labels := include "raftsched.selector" (slice . 0 2) | fromYaml }}
 {{- range append (slice . 2) (first .).Values.commonLabels }}
-{{- $labels = merge $labels (. | default dict) }}
+{{- $labels = merge $labels (include "raftsched.texts" . | fromJson) }}
 {{- end }}
 {{- toYaml $labels }}
 {{- end }}
@@ -35,7 +59,7 @@ app.kubernetes.io/component: {{ last . }}
 {{/* A pod's labels and annotations. Arguments: the root context, the component, and the component's values. */}}
 {{- define "raftsched.podMetadata" -}}
 labels: {{- include "raftsched.labels" (list (first .) (index . 1) (last .).podLabels) | nindent 2 }}
-annotations: {{ (last .).podAnnotations | default dict | toJson }}
+annotations: {{ include "raftsched.texts" (last .).podAnnotations }}
 {{- end }}
 
 {{/* The same for a hook, whose pod is kept if it fails. Arguments: the root context, the component, and the events. */}}
@@ -87,8 +111,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{/* A container's env list. Arguments: the chart's variables as YAML, and the user's map, which overrides them. */}}
 {{- define "raftsched.env" -}}
 {{- range $name, $value := mergeOverwrite (fromYaml (first .)) (last .) }}
-{{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
-- {name: {{ $name | quote }}, value: {{ ternary (toJson $value) $value (kindIs "float64" $value) | quote }}}
+- {name: {{ $name | quote }}, value: {{ ternary $value (include "raftsched.text" $value) (kindIs "invalid" $value) | quote }}}
 {{- end }}
 {{- end }}
 
@@ -152,7 +175,7 @@ priorityClassName: {{ quote . }}
 {{- end }}
 enableServiceLinks: false
 imagePullSecrets: {{ toJson (first .).Values.image.pullSecrets }}
-nodeSelector: {{ toJson (last .).nodeSelector }}
+nodeSelector: {{ include "raftsched.texts" (last .).nodeSelector }}
 tolerations: {{ toJson (last .).tolerations }}
 securityContext:
   runAsNonRoot: true
@@ -188,10 +211,32 @@ terminationMessagePolicy: FallbackToLogsOnError
 
 {{/* The common part of the containers that run the application's code. */}}
 {{- define "raftsched.workerContainer" -}}
-image: {{ .Values.workers.image | default (include "raftsched.image" .) | quote }}
+image: {{ include "raftsched.text" .Values.workers.image | default (include "raftsched.image" .) | quote }}
 {{ include "raftsched.container" . }}
 envFrom: {{ toJson .Values.workers.envFrom }}
 resources: {{ toJson .Values.workers.resources }}
+{{- end }}
+
+{{/* Not empty if the workers run shell commands or HTTP requests, and no code of an application. */}}
+{{- define "raftsched.isBuiltInWorker" -}}
+{{- regexFind "(^| )--(shell|http)($|[= ])" (join " " (concat (.Values.workers.command | default list) (.Values.workers.args | default list))) }}
+{{- end }}
+
+{{/*
+The role of the workers' token. Only a token that this installation generates gets the role `application` unasked, so no
+existing token gains rights. The generated Secret remembers the role.
+*/}}
+{{- define "raftsched.workerRole" -}}
+{{- $role := "worker" }}
+{{- if not .Values.existingSecret }}
+{{- with lookup "v1" "Secret" .Release.Namespace (include "raftsched.name" .) }}
+{{- $role = dig "annotations" "raftsched/worker-role" $role .metadata }}
+{{- else }}
+{{- $hasRole := not (regexMatch `^v?0\.[34]\.` (toString .Values.image.tag)) }}
+{{- $role = ternary "application" $role (and .Release.IsInstall $hasRole (not (include "raftsched.isBuiltInWorker" .))) }}
+{{- end }}
+{{- end }}
+{{- .Values.workers.token.role | default $role }}
 {{- end }}
 
 {{/* The options of `token create` that limit a token to the workers' queues and namespace, as list items. */}}

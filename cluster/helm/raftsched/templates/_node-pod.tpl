@@ -39,7 +39,7 @@ metadata: {{- include "raftsched.podMetadata" (list . "node" $nodes) | nindent 2
 spec:
   {{- include "raftsched.pod" (list . "node" $nodes) | nindent 2 }}
   {{- include "raftsched.zoneSpread" (list . "node" $nodes) | indent 2 }}
-  terminationGracePeriodSeconds: {{ $nodes.terminationGracePeriodSeconds }}
+  terminationGracePeriodSeconds: {{ include "raftsched.text" $nodes.terminationGracePeriodSeconds }}
   {{- if $nodes.affinity }}
   affinity: {{ toJson $nodes.affinity }}
   {{- else }}

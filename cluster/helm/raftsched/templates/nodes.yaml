@@ -7,7 +7,7 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- $labels | nindent 4 }}
-  annotations: {raftsched/storage-size: {{ $nodes.storage.size | quote }}}
+  annotations: {raftsched/storage-size: {{ include "raftsched.text" $nodes.storage.size | quote }}}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ $nodes.replicas }}
@@ -24,11 +24,11 @@ spec:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $nodes.storage.className }}
+        {{- with include "raftsched.text" $nodes.storage.className }}
         storageClassName: {{ . | quote }}
         {{- end }}
         resources:
-          requests: {storage: {{ $nodes.storage.size | quote }}}
+          requests: {storage: {{ include "raftsched.text" $nodes.storage.size | quote }}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

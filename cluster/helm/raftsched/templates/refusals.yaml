@@ -5,14 +5,16 @@
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- /* The API server rewrites 1024Mi as 1Gi, so an annotation keeps the size as it was given. */}}
-{{- $size := toString $nodes.storage.size }}
+{{- $size := include "raftsched.text" $nodes.storage.size }}
 {{- $stored := (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
-{{- if not (has $size (list $stored (dig "annotations" "raftsched/storage-size" $size .metadata))) }}
+{{- $known := list $stored (dig "annotations" "raftsched/storage-size" $size .metadata) }}
+{{- /* The chart of 0.4.0 wrote a number of bytes as 1e+10. */}}
+{{- if not (or (has $size $known) (has (toString $nodes.storage.size) $known)) }}
 {{- fail (printf "nodes.storage.size: a StatefulSet cannot change its volumes from %s to %s. Enlarge each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $stored $size $name) }}
 {{- end }}
 {{- /* Kubernetes would refuse this only after Helm has changed other objects, including the guard's ConfigMap. */}}
 {{- $class := (first .spec.volumeClaimTemplates).spec.storageClassName | default "" }}
-{{- if ne $class ($nodes.storage.className | default "" | toString) }}
+{{- if ne $class (include "raftsched.text" $nodes.storage.className) }}
 {{- fail (printf "nodes.storage.className: a StatefulSet cannot change its storage class from %q. Run `kubectl delete statefulset %s --cascade=orphan`, upgrade again, and replace one volume at a time" $class $name) }}
 {{- end }}
 {{- /* Only a member can be ready. Unlike the guard, this check also applies with --dry-run=server and --no-hooks. */}}

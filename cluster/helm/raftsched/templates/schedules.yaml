@@ -4,9 +4,8 @@
 {{- range $args }}
 {{- $application = $application | default (regexFind "^[\\pL\\w.]+:[\\pL_][\\pL\\w.]*$" .) }}
 {{- end }}
-{{- $isBuiltIn := regexMatch "(^| )--(shell|http)($|[= ])" (join " " (concat ($workers.command | default list) $args)) }}
 {{- $command := ($workers.schedules).command }}
-{{- if and (not $command) (not $isBuiltIn) (include "raftsched.isPythonWorker" .) }}
+{{- if and (not $command) (not (include "raftsched.isBuiltInWorker" .)) (include "raftsched.isPythonWorker" .) }}
 {{- if $workers.command }}
 {{- $command = concat $workers.command $args (list "--register-schedules") }}
 {{- else if $args }}

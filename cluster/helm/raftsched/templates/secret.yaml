@@ -8,6 +8,7 @@ metadata:
   annotations:
     # Keep the Secret after an uninstall, because the volumes remain and contain the hash of the workers' token.
     helm.sh/resource-policy: keep
+    raftsched/worker-role: {{ include "raftsched.workerRole" . }}
 type: Opaque
 data: {{ include "raftsched.generatedSecrets" . }}
 {{- end }}

@@ -6,6 +6,6 @@ kind: ServiceAccount
 metadata:
   name: {{ include "raftsched.serviceAccount" (list $ $component $values) | quote }}
   labels: {{- include "raftsched.labels" (list $ $component) | nindent 4 }}
-  annotations: {{ $values.serviceAccount.annotations | default dict | toJson }}
+  annotations: {{ include "raftsched.texts" $values.serviceAccount.annotations }}
 {{- end }}
 {{- end }}

@@ -1,7 +1,7 @@
 {{- $labels := include "raftsched.labels" (list . "worker-token") }}
 {{- $hasViewer := or (.Values.serviceMonitor).enabled (.Values.workers.autoscaling).enabled }}
 {{- $keys := list "admin.token" "worker.token" }}
-# Grants the role `worker` to the workers' token, so that no worker pod needs the admin token. This Job is not a Helm
+# Grants a role to the workers' token, so that no worker pod needs the admin token. This Job is not a Helm
 # hook: `helm --wait` would run a hook only after the workers are ready, and they cannot start without the grant.
 # The Job runs at every upgrade. It fails if the token has been revoked, since it never passes --reinstate.
 apiVersion: batch/v1
@@ -23,7 +23,7 @@ spec:
             - token
             - create
             - workers
-            - --role=worker
+            - --role={{ include "raftsched.workerRole" . }}
             {{- include "raftsched.workerScope" . | indent 12 }}
             - --from-file=/etc/raftsched/secrets/worker.token
             - --replace

@@ -16,7 +16,7 @@ metadata:
   labels: {{- include "raftsched.labels" (list . "worker") | nindent 4 }}
 spec:
   {{- if not ($workers.autoscaling).enabled }}
-  replicas: {{ $workers.replicas }}
+  replicas: {{ include "raftsched.text" $workers.replicas }}
   {{- end }}
   # Workers have no port to probe. A worker that cannot start exits within this time, which stops the rollout.
   minReadySeconds: 10
@@ -27,7 +27,7 @@ spec:
     spec:
       {{- include "raftsched.pod" (list . "worker" $workers) | nindent 6 }}
       {{- include "raftsched.zoneSpread" (list . "worker" $workers) | indent 6 }}
-      terminationGracePeriodSeconds: {{ $terminationSeconds }}
+      terminationGracePeriodSeconds: {{ include "raftsched.text" $terminationSeconds }}
       affinity: {{ toJson $workers.affinity }}
       {{- with $workers.initContainers }}
       initContainers: {{ toJson . }}
