@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from raftsched.client.context import Context, StopReason
 from raftsched.client.errors import PermissionDenied, RaftschedError
-from raftsched.client.messages.failure_reports import report_of
+from raftsched.client.messages.failure_reports import ResultNotJson, report_of, underlying
 from raftsched.client.messages.results import MAX_RESULT_BYTES, JsonResult, encode_result
 from raftsched.client.outcomes import PermanentError
 from raftsched.client.values import AttemptOutcome
@@ -90,17 +90,25 @@ def _run(context: Context, payload: bytes) -> bytes:
     except BaseException as error:
         snooze_for_outage(context, error)
         if _outcome_counts(context) and _is_last_failure(context, task, error):
-            path = f"{type(error).__module__}.{type(error).__qualname__}"
-            text = "".join(traceback.format_exception(error))
-            result.errors.append(TaskError(exception_class_path=path, traceback=text))
-            set_fields(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
-            # The signal is sent inside the `except` block, because receivers read the error from `sys.exc_info`.
-            signals.task_finished.send_robust(sender, task_result=result)
+            _announce_failure(result, sender, underlying(error))
         raise
     if _outcome_counts(context):
         set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         signals.task_finished.send_robust(sender, task_result=result)
     return encoded
+
+
+def _announce_failure(result: TaskResult[..., Any], sender: type, error: BaseException) -> None:
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    result.errors.append(TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error))))
+    set_fields(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+    # The error is raised again because receivers read it from `sys.exc_info`. That must leave no trace in it.
+    frames, context = error.__traceback__, error.__context__
+    try:
+        raise error
+    except BaseException:  # noqa: BLE001 - the caller reports it
+        error.__traceback__, error.__context__ = frames, context
+        signals.task_finished.send_robust(sender, task_result=result)
 
 
 def _task_context(result: TaskResult[..., Any], context: Context) -> TaskContext[..., Any]:
@@ -152,13 +160,13 @@ def _fill_earlier_attempts(result: TaskResult[..., Any], context: Context) -> No
 def _as_json(returned: object) -> tuple[Any, bytes]:
     """Returns the task's return value in two forms: as JSON-compatible Python values, and encoded for the cluster.
 
-    Raises PermanentError if it cannot be stored, because a retry would only repeat finished work.
+    Raises ResultNotJson if it cannot be stored, because a retry would only repeat finished work.
     """
     try:
         value = normalize_json(returned)
         text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     except (TypeError, ValueError) as error:
-        raise PermanentError(f"the task returned a value that is not JSON: {error}") from error
+        raise ResultNotJson(f"the task returned a value that is not JSON: {error}") from error
     return value, encode_result(JsonResult(text.encode()), "the task returned", max_bytes=MAX_RESULT_BYTES)
 
 

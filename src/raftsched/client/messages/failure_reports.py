@@ -69,6 +69,13 @@ class PlainFailure(Exception):
         super().__init__(message)
 
 
+class ResultNotJson(PlainFailure, PermanentError):
+    """A handler's result cannot be encoded. Its `__cause__` is the encoder's error."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, permanent=True)
+
+
 class ReportedFailure(PlainFailure):
     """A failure whose Report is already built, for example by a handler process."""
 
@@ -85,6 +92,14 @@ def as_raised(error: BaseException) -> BaseException:
     if isinstance(error.__cause__, StopIteration) and error.args == (REPLACED_STOP_ITERATION,):
         return error.__cause__
     return error
+
+
+def underlying(error: BaseException) -> BaseException:
+    """Returns the exception whose class describes the failure.
+
+    That is the cause of an exception that only says how to retry, as in `raise RetryAfter(5) from error`.
+    """
+    return (error.__cause__ or error) if isinstance(error, RetryAfter | ResultNotJson) else error
 
 
 def report_of(error: BaseException) -> Report:
@@ -113,11 +128,9 @@ def _report_of(error: BaseException) -> Report:
         # The first class is the one that the cluster and the other SDKs use, such as "raftsched.ChildFailed".
         return Report(text, True, (f"raftsched.{type(error).__name__}", *class_names(error))[:MAX_CLASSES])
     if isinstance(error, RetryAfter):
-        # If RetryAfter was raised from another exception, report that exception's class, because it is the real
-        # failure.
-        return Report(text, classes=class_names(error.__cause__ or error), retry_after_ms=_ms(error.delay))
+        return Report(text, classes=class_names(underlying(error)), retry_after_ms=_ms(error.delay))
     permanent = isinstance(error, PermanentError) or (isinstance(error, PlainFailure) and error.permanent)
-    return Report(text, permanent, class_names(error))
+    return Report(text, permanent, class_names(underlying(error)))
 
 
 def class_names(error: BaseException) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.failure_reports import PlainFailure, ResultNotJson
 from raftsched.v1 import execution_pb2
 
 MAX_RESULT_BYTES = 4 * 1024 * 1024
@@ -99,10 +99,9 @@ def encode_result(
         try:
             encoded = JsonResult(to_json(result).encode(errors="replace"))
         except (TypeError, ValueError, RecursionError) as error:
-            raise PlainFailure(
+            raise ResultNotJson(
                 f"{what} a value of type {type(result).__name__} that is not JSON ({error}):"
-                " use bytes, a str or a JSON value",
-                permanent=True,
+                " use bytes, a str or a JSON value"
             ) from error
     if len(encoded) > max_bytes:
         raise PlainFailure(
