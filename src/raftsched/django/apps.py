@@ -10,7 +10,7 @@ from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
 from raftsched.django.schedules import check_time_zones, derived_application
-from raftsched.django.settings import settings
+from raftsched.django.settings import setting_without, settings
 from raftsched.django.transactions import install
 
 
@@ -35,6 +35,7 @@ class RaftschedConfig(AppConfig):
             app.application = app._derived_application = derived_application()
         app._packages = tuple(config.name for config in apps.get_app_configs())
         app._time_zone = chosen.time_zone.key if chosen.time_zone else ""
+        app._setting_without = setting_without
         app.concurrency = chosen.concurrency
         app.max_jobs_per_process = chosen.max_jobs_per_process or app.max_jobs_per_process
         app.max_memory = chosen.max_memory or app.max_memory

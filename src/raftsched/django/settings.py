@@ -59,6 +59,11 @@ def settings() -> Settings:
     return found
 
 
+def setting_without(queue: str) -> str:
+    """Returns the name of the key QUEUES if it keeps `raftsched_worker` from serving the queue, and otherwise ""."""
+    return f"{NAME}['QUEUES']" if settings().queues and queue not in settings().queues else ""
+
+
 @receiver(setting_changed)
 def _forget(setting: str, **_: Any) -> None:
     if setting == NAME:

@@ -36,6 +36,7 @@ class Ran:
     # The reason why the attempt failed, with the handler's traceback; None if it did not fail.
     error: BaseException | None
     snoozed: bool
+    queue: str = "default"
 
     def json(self) -> Any:
         """Returns the result, decoded from JSON. Raises ValueError."""

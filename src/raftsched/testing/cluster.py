@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import tempfile
+import warnings
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
@@ -198,6 +199,7 @@ class LocalCluster:
                         self._runner.run(call.amake())
                     else:
                         call.make()
+        self._warn_of_unserved(work_loop.ran)
         return self._raise_if_failed(work_loop.ran)
 
     async def _awork(self, until: Until, *, only_one: bool = False) -> list[Ran]:
@@ -209,6 +211,7 @@ class LocalCluster:
                 while call := self._on_node(work_loop.next_call()):
                     with self._drainable(call):
                         await call.amake()
+        self._warn_of_unserved(work_loop.ran)
         return self._raise_if_failed(work_loop.ran)
 
     async def _run_start_hooks(self) -> AsyncExitStack:
@@ -234,6 +237,14 @@ class LocalCluster:
         finally:
             self._is_working = False
             self._on_node(work_loop.close())
+
+    def _warn_of_unserved(self, ran: list[Ran]) -> None:
+        """Warns of attempts in a queue that the application's settings leave without a worker in production."""
+        for handler, queue in dict.fromkeys((one.handler, one.queue) for one in ran):
+            settings = [worker._setting_without(queue) for worker in self._workers if queue in worker.queues]
+            if settings and all(settings):
+                text = f"{handler} ran in the queue {queue!r}, which {settings[0]} lacks"
+                warnings.warn(f"{text}: in production it waits for a worker with --queue", RuntimeWarning, stacklevel=4)
 
     def _raise_if_failed(self, ran: list[Ran]) -> list[Ran]:
         __tracebackhide__ = True

@@ -158,6 +158,7 @@ class WorkerSession:
             result=self._result,
             error=error and error.with_traceback(user_traceback(error)),
             snoozed=failure is not None and failure.snooze,
+            queue=context.queue,
         )
 
     def refills_ms(self) -> list[int]:

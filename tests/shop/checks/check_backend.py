@@ -125,7 +125,7 @@ class Backend(TransactionTestCase):
             ("plain", 5, ZeroDivisionError),
             ("permanent", 1, PermanentError),
             ("excluded", 1, KeyError),
-            ("result", 1, PermanentError),
+            ("result", 1, TypeError),
         ):
             self.received.clear()
             result = self.finished(fail.enqueue(how))
@@ -188,6 +188,12 @@ class Backend(TransactionTestCase):
                 assert self.finished(kept).return_value == 2
                 with pytest.raises(TaskResultDoesNotExist):
                     lost.refresh()
+
+    def test_a_task_outside_the_setting_queues_runs_with_a_warning(self):
+        with self.settings(RAFTSCHED={"QUEUES": ["reports"]}):
+            sent = add.enqueue(1)
+            with pytest.warns(RuntimeWarning, match=r"tasks\.add ran in the queue .*RAFTSCHED\['QUEUES'\]"):
+                assert self.finished(sent).status == "SUCCESSFUL"
 
     def test_an_unknown_id_does_not_exist(self):
         for result_id in ("0" * 32, "", "123", 123, "\0" * 500):

@@ -59,7 +59,7 @@ class TaskApp(Origin):
         self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
         # The queue of tasks that do not name one.
         self._task_queue = "default"
-        # A framework integration, such as the Django app, sets the next three attributes. The first is the name that it
+        # A framework integration, such as the Django app, sets the next four attributes. The first is the name that it
         # has derived for an application without an explicit name. Workers remove their application's schedules that no
         # task declares any more. Unrelated projects may get the same derived name, so that name alone does not prove
         # that a schedule is this application's.
@@ -68,6 +68,8 @@ class TaskApp(Origin):
         self._packages: tuple[str, ...] = ()
         # The time zone of a `cron` that names none. Empty means UTC.
         self._time_zone = ""
+        # Returns the setting that keeps the framework's worker command from serving a queue, or "" if it serves it.
+        self._setting_without: Callable[[str], str] = lambda _queue: ""
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...
