@@ -70,7 +70,7 @@ workers:
     queues: ["*"]
     namespace: ""
     # "application" also lets the workers send tasks and register schedules; "worker" lets them only run jobs. Default:
-    # the token keeps its role. A new installation gets "application", unless it has an existingSecret, --shell or --http.
+    # the token keeps its role. A new installation gets "application", except with existingSecret, --shell or --http.
     role: ""
   env: {}
   envFrom: []
