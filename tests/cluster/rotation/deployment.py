@@ -69,7 +69,7 @@ class Deployment:
         command("cluster", "init", self.files.path, *cluster.addresses.values())
         self.run_certs("issue", "client")
         self.holders: dict[str, Holder] = {}
-        for name, role in (("admin", "admin"), ("application", "editor"), ("workers", "worker")):
+        for name, role in (("admin", "admin"), ("application", "application"), ("workers", "worker")):
             self.holders[name] = Holder(role, name, "", self.files.path / f"{name}.token")
             self.holders[name].use(self.files.token(name))
         self.mode = "enforce"

@@ -19,12 +19,11 @@ from raftsched.v1.cluster_pb2 import HealthProblem
 # The number of reports that one search reads.
 MAX_REPORTS = 2_000
 
-_REMEDIES = {
-    "PERMISSION_DENIED": "Give the worker a token with the role application for the schedule's namespace and queue, or"
-    " run `raftsched worker --register-schedules` with such a token at each deployment.",
-    "CALENDAR_NOT_FOUND": "Create the calendar, or correct its name in the task.",
-}
-_OTHER_REMEDY = "Correct the task, or what the error names. The worker keeps trying."
+_ACCESS_REMEDY = (
+    "Give the worker a token with the role application for the schedule's namespace and queue, or run"
+    " `raftsched worker --register-schedules` with such a token at each deployment."
+)
+_OTHER_REMEDY = "Correct the task, or create what it needs, such as a calendar. The worker keeps trying."
 
 
 def schedule_problems(view: View) -> tuple[list[HealthProblem], bool]:
@@ -47,7 +46,7 @@ def _problem(view: View, report: ScheduleReport, sessions: list[int]) -> HealthP
         "UNREGISTERED_SCHEDULE",
         f"The worker {worker.row.worker}{others} could not register the {schedules} in the namespace"
         f" {report.namespace}.",
-        _REMEDIES.get(report.reason, _OTHER_REMEDY),
+        _ACCESS_REMEDY if report.reason == "PERMISSION_DENIED" else _OTHER_REMEDY,
         error=report.error,
         handler=names[0],
     )
