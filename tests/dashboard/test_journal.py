@@ -38,6 +38,7 @@ def test_a_journal_is_explored_and_replayed_afresh(visitor: Visitor, shop: Shop,
         visitor.sees(*texts, within=rows.filter(has_text=title))
     journal.get_by_role("button", name=re.compile("Journal of job")).click()
     visitor.sees("Wait for “approved”", "And 3 more", "22 of 42 entries", within=journal)
+    visitor.sees("Waited", "Awaits signal", within=visitor.card("Attempts"))
     visitor.check_accessibility()
     visitor.press("Children of entry 38")
     expect(journal).not_to_contain_text("mail.send")

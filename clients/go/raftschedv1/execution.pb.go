@@ -417,11 +417,13 @@ type Execution struct {
 	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or
 	// its parent has handled the failure. Since 0.5.0.
 	SupersededReason string `protobuf:"bytes,33,opt,name=superseded_reason,json=supersededReason,proto3" json:"superseded_reason,omitempty"`
-	// Like Job.payload_preview, for the payload that the execution runs with. Set only by ListExecutions and
-	// ListDeadLetters with `payload_previews`. Since 0.5.0.
+	// Like Job.payload_preview, for the payload that the execution runs with. Set only by lists that are asked for
+	// `payload_previews`. Since 0.5.0.
 	PayloadPreview string `protobuf:"bytes,34,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Job.key; empty if the job has none. Since 0.5.0.
+	JobKey        string `protobuf:"bytes,35,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -709,6 +711,13 @@ func (x *Execution) GetSupersededReason() string {
 func (x *Execution) GetPayloadPreview() string {
 	if x != nil {
 		return x.PayloadPreview
+	}
+	return ""
+}
+
+func (x *Execution) GetJobKey() string {
+	if x != nil {
+		return x.JobKey
 	}
 	return ""
 }
@@ -2164,11 +2173,13 @@ type ListFailureGroupsRequest struct {
 	// neither replayed nor discarded.
 	Filter *ExecutionFilter `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
 	// The maximum number of groups on a page, 1–1,000; 100 when 0.
-	PageSize      uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Read          *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PageSize  uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	// Sets the payload_preview of each group's example. Since 0.5.0.
+	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListFailureGroupsRequest) Reset() {
@@ -2227,6 +2238,13 @@ func (x *ListFailureGroupsRequest) GetRead() *ReadOptions {
 		return x.Read
 	}
 	return nil
+}
+
+func (x *ListFailureGroupsRequest) GetPayloadPreviews() bool {
+	if x != nil {
+		return x.PayloadPreviews
+	}
+	return false
 }
 
 type ListFailureGroupsResponse struct {
@@ -2534,9 +2552,11 @@ type ListOccurrencesRequest struct {
 	PageToken string                 `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions           `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
 	// Finds the job by its name instead of its id.
-	JobName       *JobName `protobuf:"bytes,7,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	JobName *JobName `protobuf:"bytes,7,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
+	// Sets Execution.payload_preview. Since 0.5.0.
+	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListOccurrencesRequest) Reset() {
@@ -2616,6 +2636,13 @@ func (x *ListOccurrencesRequest) GetJobName() *JobName {
 		return x.JobName
 	}
 	return nil
+}
+
+func (x *ListOccurrencesRequest) GetPayloadPreviews() bool {
+	if x != nil {
+		return x.PayloadPreviews
+	}
+	return false
 }
 
 // A scheduled time, or several consecutive scheduled times that were skipped for the same reason.
@@ -3474,7 +3501,7 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xd7\v\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xf0\v\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -3522,7 +3549,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\x126\n" +
 	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
 	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\x12'\n" +
-	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\"D\n" +
+	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\x12\x17\n" +
+	"\ajob_key\x18# \x01(\tR\x06jobKey\"D\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\"b\n" +
@@ -3662,13 +3690,14 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"workflowId\x12#\n" +
 	"\rworkflow_name\x18\x02 \x01(\tR\fworkflowName\x12\x12\n" +
 	"\x04step\x18\x03 \x01(\tR\x04step\x12?\n" +
-	"\rscheduled_for\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\"\xbc\x01\n" +
+	"\rscheduled_for\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\"\xe7\x01\n" +
 	"\x18ListFailureGroupsRequest\x125\n" +
 	"\x06filter\x18\x01 \x01(\v2\x1d.raftsched.v1.ExecutionFilterR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xc7\x01\n" +
+	"\x04read\x18\x04 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xc7\x01\n" +
 	"\x19ListFailureGroupsResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.raftsched.v1.FailureGroupR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -3690,7 +3719,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
 	"\v_request_id\"2\n" +
 	"\x1aDiscardDeadLettersResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\xac\x02\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\xd7\x02\n" +
 	"\x16ListOccurrencesRequest\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x120\n" +
 	"\x05start\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
@@ -3699,7 +3728,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x05 \x01(\tR\tpageToken\x12-\n" +
 	"\x04read\x18\x06 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x120\n" +
-	"\bjob_name\x18\a \x01(\v2\x15.raftsched.v1.JobNameR\ajobName\"\xc1\x02\n" +
+	"\bjob_name\x18\a \x01(\v2\x15.raftsched.v1.JobNameR\ajobName\x12)\n" +
+	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\"\xc1\x02\n" +
 	"\n" +
 	"Occurrence\x12?\n" +
 	"\rscheduled_for\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\x12H\n" +

@@ -132,7 +132,7 @@ class FailureListing:
 
     def __init__(self, request: execution_pb2.ListFailureGroupsRequest) -> None:
         check_execution_filter(request.filter)
-        self._filter = request.filter
+        self._filter, self._has_previews = request.filter, request.payload_previews
         self._paging = Paging(request, Listing.FAILURE_GROUPS, canonical_bytes(request.filter))
         # Each failure group with the times of its failures, by group id.
         self._groups: dict[str, tuple[execution_pb2.FailureGroup, list[int]]] = {}
@@ -170,6 +170,8 @@ class FailureListing:
             return None
         if is_new := failure.id not in self._groups:
             example = execution_message(execution_record(view, execution, execution_row, {}))
+            if self._has_previews:
+                example.payload_preview = contents.execution_preview(view, execution, execution_row)
             self._groups[failure.id] = execution_pb2.FailureGroup(**failure._asdict(), example=example), []
         group, times_ms = self._groups[failure.id]
         times_ms.append(execution_index.change_ms(execution_row))

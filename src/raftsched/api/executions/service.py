@@ -42,10 +42,12 @@ from raftsched.state.queries.executions import (
 )
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.search import contents
 from raftsched.state.queries.wait_reasons import execution_wait_reason
 from raftsched.state.results import CancelNeedsWorker, Replayed, Retried
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import execution_pb2, execution_pb2_grpc
 
 
@@ -152,6 +154,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             job_ids = jobs_to_page(view, request, *name) if name else ()
             items, response.next_page_token = page_across(request, request.job_id, job_ids, read)
             response.occurrences.extend(items)
+            if request.payload_previews:
+                _add_previews(view, (one.execution for one in response.occurrences))
             return response
 
         # The list includes the ticks that the job's calendars excluded, such as holidays, which are not stored.
@@ -306,6 +310,13 @@ def _job(view: View, job: int) -> JobRecord:
     if record is None:
         raise JobNotFound(field="job_id", job_id=str(job))
     return record
+
+
+def _add_previews(view: View, executions: Iterable[execution_pb2.Execution]) -> None:
+    reader = ExecutionReader(view)
+    for execution in executions:
+        if execution.id and (execution_row := reader.get(keys.pack_id(execution.id))):
+            execution.payload_preview = contents.execution_preview(view, execution.id, execution_row)
 
 
 def _index(view: View) -> int:

@@ -239,6 +239,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         and execution_pb2.Waiting(signal=wait.signal, other_signals=wait.other_signals, returned=wait.returned),
         journal=record.journal,
         superseded_reason=record.superseded_reason,
+        job_key=record.job_key,
     )
 
 

@@ -16,6 +16,8 @@ import { isUserKnown, mayCall } from "./rights.js";
  * @property {Problem} [problem] the error of the latest request, if it failed
  * @property {boolean} pending the first response to this request is not complete yet
  * @property {number} readMs the time of the latest response, by the browser's clock
+ * @property {number} [pages] the number of API pages in `data`; 0 while `data` is that of an earlier `typed` request
+ * @property {boolean} [stopped] the user has stopped the search, or it has failed late. It is not refreshed.
  * @property {boolean} [forbidden] the user's role does not allow the call, so it was not made
  */
 
@@ -25,6 +27,7 @@ import { isUserKnown, mayCall } from "./rights.js";
  * @property {number} [pages] the maximum number of pages to fetch in order to fill the request's `limit`
  * @property {boolean} [all] also fetch the pages beyond the `limit`
  * @property {boolean} [typed] the request changes as the user types: debounce it, and keep showing the old response
+ * @property {boolean} [waits] the request depends on a response that has not arrived, so do not send it yet
  * @property {string} [url] the node to call, in place of the current node
  */
 
@@ -32,7 +35,7 @@ import { isUserKnown, mayCall } from "./rights.js";
 /**
  * A cache entry. `path` is the route that created it, and `used` says that a view has read it since `dropUnused`.
  * @typedef {Reading<Page> & {endpoint: Endpoint, request: {limit?: number, cursor?: string}, options: Options,
- *   path: string, used: boolean, cooldownMs: number, loading?: AbortController}} Entry
+ *   path: string, used: boolean, pages: number, loading?: AbortController}} Entry
  */
 
 const TYPING_PAUSE_MS = 200;
@@ -41,6 +44,8 @@ const MAX_PAGES = 200;
 const COOLDOWN_PER_ROW_MS = 500;
 const MAX_COUNTED_ROWS = 50;
 const COOLDOWN_PER_PAGE_MS = 2000;
+// A search that fails after more pages than this waits for the user.
+const RETRIED_PAGES = 10;
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -53,6 +58,7 @@ const entries = new Map();
  */
 export function read(endpoint, request, options = {}) {
   if (!mayCall(endpoint)) return { pending: !isUserKnown(), forbidden: isUserKnown(), readMs: 0 };
+  if (options.waits) return { pending: true, readMs: 0 };
   const key = JSON.stringify([endpoint, request, options.url]);
   const entry = entries.get(key) ?? createEntry(endpoint, request, options);
   entries.set(key, entry);
@@ -80,7 +86,7 @@ function createEntry(endpoint, request, options) {
     pending: true,
     used: true,
     readMs: 0,
-    cooldownMs: 0,
+    pages: 0,
   };
   load(entry, { delayMs: earlier && TYPING_PAUSE_MS });
   return entry;
@@ -102,13 +108,16 @@ export function dropUnused() {
  * @param {boolean} isDraining the cluster is draining a backlog, so refresh long lists less often
  */
 export async function refresh(isDraining) {
-  const due = [...entries.values()].filter(({ data, loading, readMs, cooldownMs, options }) => {
+  const due = [...entries.values()].filter(({ data, loading, stopped, readMs, pages, options }) => {
     const rows = isDraining ? Math.min(data?.items?.length ?? 0, MAX_COUNTED_ROWS) : 0;
-    return !loading && Date.now() - readMs >= Math.max(cooldownMs, rows * COOLDOWN_PER_ROW_MS, options.everyMs ?? 0);
+    const cooldownMs = Math.max((pages - 1) * COOLDOWN_PER_PAGE_MS, rows * COOLDOWN_PER_ROW_MS, options.everyMs ?? 0);
+    return !loading && !stopped && Date.now() - readMs >= cooldownMs;
   });
-  // Calls to individual members are not awaited, so that a hanging member cannot delay the other responses.
-  for (const entry of due.filter(({ options }) => options.url)) load(entry).then(redraw);
-  await Promise.all(due.filter(({ options }) => !options.url).map((entry) => load(entry)));
+  // Searches and calls to individual members are not awaited, so that neither can delay the other responses.
+  /** @param {Entry} entry */
+  const maybeSlow = ({ options, pages }) => !!options.url || pages > 1;
+  for (const entry of due.filter(maybeSlow)) load(entry).then(redraw);
+  await Promise.all(due.filter((entry) => !maybeSlow(entry)).map((entry) => load(entry)));
   redraw();
 }
 
@@ -123,47 +132,61 @@ export function reload(minIndex) {
   }
 }
 
-/** @param {Entry} entry @param {{delayMs?: number, minIndex?: number}} how */
-async function load(entry, { delayMs, minIndex } = {}) {
+/**
+ * Stops the search of a pending reading, and keeps what it has found.
+ * @param {Reading<unknown>} reading
+ */
+export function stopSearch(reading) {
+  const entry = /** @type {Entry} */ (reading);
+  entry.loading?.abort();
+  Object.assign(entry, { loading: undefined, pending: false, stopped: true, readMs: Date.now() });
+  redraw();
+}
+
+/**
+ * Makes a reading pending again, so that its search shows its progress.
+ * @param {Reading<unknown>} reading @param {boolean} continues go on after the reading's last page, instead of starting over
+ */
+export function runSearch(reading, continues) {
+  reading.pending = true;
+  load(/** @type {Entry} */ (reading), { continues });
+  redraw();
+}
+
+/** @param {Entry} entry @param {{delayMs?: number, minIndex?: number, continues?: boolean}} how */
+async function load(entry, { delayMs, minIndex, continues } = {}) {
   entry.loading?.abort();
   entry.loading = new AbortController();
+  entry.pending ||= !!entry.stopped;
+  entry.stopped = false;
   const { signal } = entry.loading;
   if (delayMs) await new Promise((resolve) => setTimeout(resolve, delayMs));
+  const { url, all, pages: maxPages = MAX_PAGES } = entry.options;
+  /** @type {Page} */
+  let data = (continues && entry.data) || {};
+  let pages = continues ? entry.pages : 0;
+  // A refresh covers as many pages as the user has asked for by continuing.
+  const lastPage = Math.max(pages + maxPages, entry.pages);
   try {
-    const { data, pages } = await fetchPages(entry, signal, minIndex);
-
-    Object.assign(entry, {
-      data,
-      problem: undefined,
-      readMs: Date.now(),
-      cooldownMs: (pages - 1) * COOLDOWN_PER_PAGE_MS,
-    });
+    for (let isDone = false; !isDone; ) {
+      const request = { ...entry.request, cursor: data.next_cursor ?? entry.request.cursor, min_index: minIndex };
+      const page = /** @type {Page} */ (await call(entry.endpoint, request, { url, signal }));
+      const list = page.nodes ? "nodes" : "items";
+      const items = [...(data[list] ?? []), ...(page[list] ?? [])];
+      data = { ...page, [list]: items };
+      pages++;
+      isDone = !page.next_cursor || pages >= lastPage || (!all && items.length >= (entry.request.limit ?? 0));
+      if (entry.pending || isDone) Object.assign(entry, { data, pages, problem: undefined, readMs: Date.now() });
+      if (entry.pending) redraw();
+    }
   } catch (error) {
     if (signal.aborted) return;
     entry.problem = asProblem(error);
-    if (entry.pending || entry.problem.status === 404) entry.data = undefined;
+    // A long search that began again at each refresh would load a cluster that is already in trouble.
+    entry.stopped = pages > RETRIED_PAGES;
+    if (!entry.pages || entry.problem.status === 404) entry.data = undefined;
   }
   if (entry.pending) redraw();
   entry.pending = false;
   entry.loading = undefined;
-}
-
-/** @param {Entry} entry @param {AbortSignal} signal @param {number} [minIndex] */
-async function fetchPages(entry, signal, minIndex) {
-  const { url, all, pages: maxPages = MAX_PAGES } = entry.options;
-  /** @type {Page} */
-  let data = {};
-  for (let pages = 1; ; pages++) {
-    const request = { ...entry.request, cursor: data.next_cursor ?? entry.request.cursor, min_index: minIndex };
-    const page = /** @type {Page} */ (await call(entry.endpoint, request, { url, signal }));
-    const list = page.nodes ? "nodes" : "items";
-    const items = [...(data[list] ?? []), ...(page[list] ?? [])];
-    data = { ...page, [list]: items };
-    const isFull = !all && items.length >= (entry.request.limit ?? 0);
-    if (!page.next_cursor || isFull || pages === maxPages) return { data, pages };
-    if (entry.pending) {
-      entry.data = data;
-      redraw();
-    }
-  }
 }

@@ -4,12 +4,13 @@
 import { change } from "../api/change.js";
 import { asProblem, call } from "../api/client.js";
 import { h } from "../lib/dom.js";
-import { plural, sentence, words } from "../lib/format.js";
+import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { action } from "../ui/action.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 import { code, facts, notice } from "../ui/layout.js";
+import { conditions } from "../ui/selection.js";
 import { noteField } from "./pause.js";
 
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
@@ -78,7 +79,7 @@ async function openBulkDialog(kind, selection, about) {
   const counted = { pending: true, readMs: 0 };
   const body = () => [
     about && code(about),
-    conditions(selection),
+    described(selection),
     h(
       "div",
       { role: "status" },
@@ -120,19 +121,8 @@ async function openBulkDialog(kind, selection, about) {
  * Lists the filter's conditions.
  * @param {Selection} selection
  */
-function conditions({ jobs, executions }) {
-  const set = Object.entries({ ...jobs, ...executions }).filter(([, value]) => value);
+function described(selection) {
+  const set = conditions(selection);
   if (!set.length) return h("p", {}, "No filter is set, so this applies to the whole cluster.");
-  return facts(Object.fromEntries(set.map(([name, value]) => [words(name), shown(value)])));
-}
-
-/** @param {unknown} value */
-function shown(value) {
-  if (value === true) return "Yes";
-  if (Array.isArray(value)) return value.map(words).join(" or ");
-  return value instanceof Object
-    ? Object.entries(value)
-        .map((pair) => pair.join("="))
-        .join(", ")
-    : String(value);
+  return facts(Object.fromEntries(set));
 }

@@ -6,7 +6,8 @@ import { words } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { executionTable } from "../panels/execution-table.js";
-import { byName, chip, chosen, exactFilter, filter, filters, period, search, since } from "../ui/filters.js";
+import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
+import { isLevelKnown, jobSearch, previews, searchedText, searchFields, searchOptions } from "../ui/job-search.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -26,17 +27,21 @@ export function executionsPage() {
   const { q, namespace, handler, queue, cause, parent, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
-    ...byName(),
+    ...searchFields(),
     namespace,
     handler,
     queue,
     parent_job_id: parent,
     failure_group: cause,
-    since: since(),
+    since: since(!!searchedText()),
     statuses: kind ? STATUSES[kind] : undefined,
     unresolved: kind === "unresolved",
   };
-  const reading = read("GET /api/executions", { ...executions, limit: PAGE_SIZE, cursor }, { typed: true });
+  const reading = read(
+    "GET /api/executions",
+    { ...executions, limit: PAGE_SIZE, cursor, ...previews() },
+    { typed: true, waits: !isLevelKnown(), ...searchOptions() },
+  );
   const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
@@ -45,7 +50,7 @@ export function executionsPage() {
       actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
     }),
     filters(
-      search("Search by job, workflow, step or execution id"),
+      jobSearch(),
       filter("Status", "status", { choices: CHOICES }),
       period(),
       exactFilter("handler"),
@@ -55,7 +60,7 @@ export function executionsPage() {
       chip("parent"),
     ),
     bulkProgress(),
-    id && link(`Open execution ${id}`, `runs/${id}`),
+    id && link(`Open the execution with the id ${id}`, `runs/${id}`),
     sheet(paged(reading, empty("No executions found"), executionTable)),
   ];
 }

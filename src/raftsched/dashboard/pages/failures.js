@@ -5,20 +5,42 @@ import { read } from "../api/readings.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { route } from "../lib/route.js";
+import { hrefWith, route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { chip, exactFilter, filters, period, search, since } from "../ui/filters.js";
+import { chip, exactFilter, filter, filters, period, since } from "../ui/filters.js";
+import {
+  argumentsLine,
+  isLevelKnown,
+  jobSearch,
+  previews,
+  searchedText,
+  searchFields,
+  searchOptions,
+} from "../ui/job-search.js";
 import { empty, heading, link, notice, sheet } from "../ui/layout.js";
-import { age, loaded } from "../ui/loaded.js";
+import { loaded, searchState } from "../ui/loaded.js";
 import { className, graphLink, latestMessage, stepName } from "../ui/names.js";
 import { ago } from "../ui/times.js";
 
 const SHOWN_GROUPS = 100;
+// The query parameter of the search for jobs. On this page, `q` searches in errors.
+const JOB = "job";
 
 export function failuresPage() {
   const { q, namespace, handler, cause } = route().query;
-  const executions = { error_contains: q, namespace, handler, failure_group: cause, since: since() };
-  const reading = read("GET /api/failure-groups", executions, { typed: true, all: true, pages: 20 });
+  const executions = {
+    ...searchFields(JOB),
+    error_contains: q,
+    namespace,
+    handler,
+    failure_group: cause,
+    since: since(!!searchedText(JOB)),
+  };
+  const reading = read(
+    "GET /api/failure-groups",
+    { ...executions, ...previews() },
+    { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) },
+  );
   const groups = mergedGroups(reading.data?.items ?? []);
   const isFiltered = Object.values(executions).some(Boolean);
   return [
@@ -29,14 +51,22 @@ export function failuresPage() {
         bulkAction("Discard all", "DISCARD_DEAD_LETTERS", { executions }),
       ],
     }),
-    filters(search("Search in errors"), period(), exactFilter("handler"), exactFilter("namespace"), chip("cause")),
+    filters(
+      jobSearch(JOB),
+      filter("Error contains", "q"),
+      period(),
+      exactFilter("handler"),
+      exactFilter("namespace"),
+      chip("cause"),
+    ),
     bulkProgress(),
-    age(reading),
+    searchState(reading),
     loaded(reading, ({ next_cursor }) => [
       next_cursor &&
+        !reading.pending &&
         notice(
           "busy",
-          reading.pending ? "Counting…" : "These counts cover only the newest executions.",
+          "These counts cover only the newest executions.",
           "Replay and Discard count all matches before they act.",
         ),
       groups
@@ -44,9 +74,15 @@ export function failuresPage() {
         .map((group) => groupCard(group, { executions: { ...executions, failure_group: group.id } })),
       groups.length > SHOWN_GROUPS &&
         h("p.muted", {}, `Search to see ${plural(groups.length - SHOWN_GROUPS, "rarer cause")}.`),
-      !groups.length && !next_cursor && sheet(empty(isFiltered ? "No failure matches" : "Nothing is failing")),
+      !groups.length && !next_cursor && sheet(isFiltered ? noMatch() : empty("Nothing is failing")),
     ]),
   ];
+}
+
+function noMatch() {
+  const text = searchedText(JOB);
+  const inErrors = h("a", { href: hrefWith({ [JOB]: undefined, q: text }) }, "Search in errors instead");
+  return empty("No failure matches", text && inErrors);
 }
 
 /** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection} selection */
@@ -90,6 +126,7 @@ function groupCard(group, selection) {
     ),
     message && h("pre", {}, message),
     total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)} like “${pattern}”`),
+    example && argumentsLine(example),
     steps.length > 0 &&
       h(
         "div.row.links",
@@ -112,7 +149,13 @@ function groupCard(group, selection) {
         {},
         example &&
           link(`Latest: ${example.job_name || `execution ${example.execution_id}`}`, `runs/${example.execution_id}`),
-        link("All executions", "runs", { ...route().query, q: undefined, cause: id, status: "unresolved" }),
+        link("All executions", "runs", {
+          ...route().query,
+          [JOB]: undefined,
+          q: searchedText(JOB),
+          cause: id,
+          status: "unresolved",
+        }),
       ),
     ),
   );

@@ -11,7 +11,16 @@ import { href, route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { parentLink } from "../panels/children.js";
-import { byName, chip, chosen, exactFilter, filter, filters, search } from "../ui/filters.js";
+import { chip, chosen, exactFilter, filter, filters } from "../ui/filters.js";
+import {
+  argumentsLine,
+  isLevelKnown,
+  jobSearch,
+  previews,
+  searchedText,
+  searchFields,
+  searchOptions,
+} from "../ui/job-search.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { graphLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
@@ -40,6 +49,7 @@ const OUTCOMES = {
 };
 const JOB_KINDS = { "": "Any schedule", recurring: "Recurring only" };
 const ORDERS = { "": "Oldest first", NEWEST: "Newest first", NEXT_RUN: "Next run first" };
+const SEARCH_ORDERS = { "": "Newest first", OLDEST: "Oldest first", NEXT_RUN: "Next run first" };
 
 export const NO_JOBS = empty(
   "No jobs yet",
@@ -50,7 +60,7 @@ export function jobsPage() {
   const { q, namespace, handler, queue, label, parent, cursor } = route().query;
   const outcome = chosen("outcome", OUTCOMES);
   const where = {
-    ...byName(),
+    ...searchFields(),
     recurring: chosen("kind", JOB_KINDS) && true,
     namespace,
     handler,
@@ -59,11 +69,13 @@ export function jobsPage() {
     status: chosen("status", STATUSES),
     last_outcomes: outcome && [outcome],
   };
-  const page = { order: chosen("order", ORDERS), recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor };
+  const orders = searchedText() ? SEARCH_ORDERS : ORDERS;
+  const order = searchedText() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);
+  const page = { order, recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor, ...previews() };
   const reading = read(
     "GET /api/jobs",
     { ...where, ...page, labels: label ? [label] : [] },
-    { typed: true, everyMs: 3000 },
+    { typed: true, everyMs: 3000, waits: !isLevelKnown(), ...searchOptions() },
   );
   const [key, ...value] = label?.split("=") ?? [];
   const selection = { jobs: { ...where, labels: label ? { [key]: value.join("=") } : undefined } };
@@ -86,19 +98,19 @@ export function jobsPage() {
         ],
     }),
     filters(
-      search("Search by name, step or id"),
+      jobSearch(),
       filter("Schedule", "kind", { choices: JOB_KINDS }),
       filter("Status", "status", { choices: STATUSES }),
       filter("Last run", "outcome", { choices: OUTCOMES }),
       exactFilter("handler"),
       exactFilter("namespace"),
-      filter("Order", "order", { choices: ORDERS }),
+      filter("Order", "order", { choices: orders }),
       chip("queue"),
       chip("label"),
       chip("parent"),
     ),
     bulkProgress(),
-    id && link(`Open job ${id}`, `jobs/${id}`),
+    id && link(`Open the job with the id ${id}`, `jobs/${id}`),
     sheet(paged(reading, total === 0 ? NO_JOBS : empty("No job matches", link("Clear the filters", "jobs")), jobTable)),
   ];
 }
@@ -118,6 +130,7 @@ function jobTable(jobs) {
       (job) => ({
         name: link(jobName(job), `jobs/${job.job_id}`),
         status: badge(job.last_run && hasPlainStatus(job) ? runStatus(job.last_run) : job.status),
+        more: argumentsLine(job),
         detail: [job.namespace !== "default" && `${job.namespace} · `, scheduleName(job)],
         time: job.next_run_at ? ago(job.next_run_at) : job.last_run && runTime(job.last_run),
       }),
@@ -125,12 +138,15 @@ function jobTable(jobs) {
   return table(jobs, ({ job_id }) => job_id, [
     [
       "Job",
-      (job) =>
+      (job) => [
         twoLines(link(jobName(job), `jobs/${job.job_id}`), [
           inNamespace(job.namespace, job.name || job.step ? job.handler : `in ${job.queue}`),
           job.step && [" · ", graphLink(job)],
           job.parent && [" · ", parentLink(job)],
         ]),
+        argumentsLine(job),
+      ],
+      "widest",
     ],
     ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],
     ["Recent", ({ recent_runs }) => smallRibbon(recent_runs)],

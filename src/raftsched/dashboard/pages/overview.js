@@ -13,6 +13,7 @@ import { executionTable } from "../panels/execution-table.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
+import { isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { className, executionName, latestMessage } from "../ui/names.js";
@@ -61,7 +62,7 @@ export function overviewPage() {
  * workers, because those span all namespaces.
  */
 function namespaceOverview() {
-  const latest = read("GET /api/executions", { limit: 2 * ROWS }, RARELY);
+  const latest = read("GET /api/executions", { limit: 2 * ROWS, ...previews() }, { ...RARELY, waits: !isLevelKnown() });
   return [
     heading("Overview", { detail: `In the namespace ${ownNamespace()}` }),
     loaded(openAlerts(), ({ items }) =>

@@ -32,8 +32,7 @@ export function attempts(run) {
       {},
       all.map((attempt, position) => {
         const [startMs, endMs] = spans[position];
-        const isSuspended = run.waiting && position === all.length - 1;
-        const outcome = isSuspended ? executionStatus(run) : (attempt.outcome ?? run.status);
+        const outcome = outcomeOf(attempt, run);
         // The execution stores a longer text of the newest error than the attempt does.
         const error = (attempt === lastFailure && run.error) || attempt.error;
         return h(
@@ -66,6 +65,15 @@ export function attempts(run) {
       }),
     ),
   );
+}
+
+/**
+ * Returns the status to display for an attempt. In the API, an attempt that ends in a wait is SNOOZED.
+ * @param {Api.Attempt} attempt @param {Api.Execution} run
+ */
+function outcomeOf(attempt, run) {
+  if (attempt.error_class !== "raftsched.Waiting") return attempt.outcome ?? run.status;
+  return run.waiting && attempt === run.attempts.at(-1) ? executionStatus(run) : "WAITED";
 }
 
 /**

@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { plural, words } from "../lib/format.js";
 import { route } from "../lib/route.js";
+import { visible } from "../ui/data.js";
 import { code } from "../ui/layout.js";
 import { callerName, jobLink } from "../ui/names.js";
 import { at } from "../ui/times.js";
@@ -32,8 +33,8 @@ export function auditList(records) {
             "div.detail",
             {},
             `${field}: `,
-            before !== null && [code(before || "unset"), " → "],
-            code(after || "unset"),
+            before !== null && [code(visible(before) || "unset"), " → "],
+            code(visible(after) || "unset"),
           ),
         ),
       ),

@@ -7,8 +7,9 @@ import { h } from "../lib/dom.js";
 import { count, words } from "../lib/format.js";
 import { ms, now } from "../lib/time.js";
 import { action } from "../ui/action.js";
-import { card, link } from "../ui/layout.js";
+import { card, code, link } from "../ui/layout.js";
 import { callerName } from "../ui/names.js";
+import { conditions } from "../ui/selection.js";
 import { badge } from "../ui/status.js";
 import { ago } from "../ui/times.js";
 
@@ -25,7 +26,8 @@ export function bulkProgress() {
 export const bulkList = (actions) => h("ul.lines", {}, actions.map(line));
 
 /** @param {Api.BulkAction} bulk */
-function line({ id, kind, status, changed, expected, refused, refusals, progress, caller, create_time }) {
+function line(bulk) {
+  const { id, kind, status, changed, expected, refused, refusals, progress, caller, create_time } = bulk;
   const stop =
     status === "RUNNING" &&
     action("Stop", "CancelBulkAction", () => change("POST /api/bulk-actions/{id}:cancel", { id }), {
@@ -45,6 +47,11 @@ function line({ id, kind, status, changed, expected, refused, refusals, progress
         expected > 0 && ` of ${count(expected)}`,
       ),
       h("div.row", {}, h("span.detail", {}, callerName(caller), " · ", ago(create_time)), badge(status), stop),
+    ),
+    h(
+      "p.detail",
+      {},
+      conditions(bulk).map(([label, value], at) => [at > 0 && " · ", `${label}: `, h("bdi", {}, code(value))]),
     ),
     status === "RUNNING" && meter(`Bulk action ${id}`, progress),
     refused > 0 &&

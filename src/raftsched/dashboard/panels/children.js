@@ -4,6 +4,7 @@ import { read } from "../api/readings.js";
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { visible } from "../ui/data.js";
 import { card, link } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { errorLine, jobLink } from "../ui/names.js";
@@ -57,7 +58,7 @@ function childLine(child) {
     "li",
     { key: child.job_id },
     h("div.row.spread", {}, jobLink(child), badge(child.status)),
-    details.some(Boolean) && h("p.detail", {}, details.filter(Boolean).join(" · ")),
+    details.some(Boolean) && h("p.detail", {}, visible(details.filter(Boolean).join(" · "))),
   );
 }
 

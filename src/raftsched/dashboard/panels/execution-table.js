@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { isPhone } from "../lib/screen.js";
 import { duration, ms, now } from "../lib/time.js";
+import { argumentsLine } from "../ui/job-search.js";
 import { link } from "../ui/layout.js";
 import { errorLine, executionName, graphLink, inNamespace } from "../ui/names.js";
 import { badge, executionStatus, hasEnded } from "../ui/status.js";
@@ -38,20 +39,24 @@ export function executionTable(runs) {
         status: badge(executionStatus(run)),
         detail: inNamespace(run.namespace, executionNote(run) || `Execution ${run.execution_id}`),
         time: ago(run.scheduled_for),
+        more: argumentsLine(run),
       }),
     );
   return table(runs, (run) => run.execution_id, [
     [
       "Execution",
-      (run) =>
+      (run) => [
         twoLines(link(executionName(run), `runs/${run.execution_id}`), [
           inNamespace(run.namespace, `Execution ${run.execution_id}`),
           run.step && [" · ", graphLink(run)],
         ]),
+        argumentsLine(run),
+      ],
+      "widest",
     ],
     ["Status", (run) => twoLines(badge(executionStatus(run)), h("span.clamped", {}, executionNote(run))), "wide"],
     ["Scheduled for", (run) => at(run.scheduled_for)],
-    ["Worker", (run) => run.worker],
+    ["Worker", (run) => run.worker && h("div.worker", {}, run.worker)],
     ["Duration", executionDuration, "number"],
   ]);
 }

@@ -8,6 +8,7 @@ import { plural, words } from "../lib/format.js";
 import { href, hrefWith, route, updateQuery } from "../lib/route.js";
 import { DAY_MS, day, fromWallTime, iso, moment, ms, now, wallTime } from "../lib/time.js";
 import { control } from "../ui/fields.js";
+import { argumentsLine, isLevelKnown, previews } from "../ui/job-search.js";
 import { card } from "../ui/layout.js";
 import { loaded, paged } from "../ui/loaded.js";
 import { badge, executionStatus, skipReason } from "../ui/status.js";
@@ -58,8 +59,7 @@ export function occurrenceHistory(job) {
 }
 
 /** @param {Api.Job} job */
-export const hasQueuedRun = ({ job_id }) =>
-  !!read("GET /api/jobs/{job_id}/occurrences", { job_id, limit: CELLS }).data?.items.some(({ queued }) => queued);
+export const hasQueuedRun = ({ job_id }) => !!readOccurrences({ job_id }).data?.items.some(({ queued }) => queued);
 
 /**
  * Returns a link for each of the last seven days. The link of the selected day clears the selection.
@@ -88,7 +88,16 @@ function selectedDay() {
 function occurrences({ job_id }) {
   const day = selectedDay();
   const range = day ? { start: fromWallTime(`${day}T00:00`), end: fromWallTime(`${day}T24:00`) } : {};
-  return read("GET /api/jobs/{job_id}/occurrences", { job_id, limit: CELLS, cursor: route().query.cursor, ...range });
+  return readOccurrences({ job_id, cursor: route().query.cursor, ...range });
+}
+
+/** @param {Api.Calls["GET /api/jobs/{job_id}/occurrences"]["request"]} request */
+function readOccurrences(request) {
+  return read(
+    "GET /api/jobs/{job_id}/occurrences",
+    { ...request, limit: CELLS, ...previews() },
+    { waits: !isLevelKnown() },
+  );
 }
 
 /** @param {Api.Occurrence} occurrence @returns {import("../charts/ribbon.js").Cell} */
@@ -127,7 +136,14 @@ function historyTable(items) {
               )
             : at(scheduled_for),
       ],
-      ["Outcome", ({ status, note }) => h("div.caption", {}, badge(status), h("span.detail.clamped", {}, note))],
+      [
+        "Outcome",
+        ({ status, note, execution }) => [
+          h("div.caption", {}, badge(status), h("span.detail.clamped", {}, note)),
+          execution && argumentsLine(execution),
+        ],
+        "widest",
+      ],
     ],
   );
 }

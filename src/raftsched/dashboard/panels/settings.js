@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { duration, durationMs } from "../lib/time.js";
+import { visible } from "../ui/data.js";
 import { card, code, facts, link } from "../ui/layout.js";
 import { jobLink, queueLink } from "../ui/names.js";
 import { at } from "../ui/times.js";
@@ -30,7 +31,7 @@ export function settings(job) {
       Handler: link(job.handler, "jobs", { handler: job.handler }),
       Queue: queueLink(job.queue),
       Namespace: job.namespace,
-      "Job key": job.key,
+      "Job key": visible(job.key),
       "Stands for": job.key && plural(Number(job.sends), "send"),
       ...timing(job),
       ...genericSettings(job),

@@ -52,7 +52,7 @@ export const block = (text) => h("pre", { tabindex: 0 }, text);
 
 /** @param {string} text */
 const start = (text) => [
-  block(text.slice(0, SHOWN_CHARACTERS)),
+  block(visible(text.slice(0, SHOWN_CHARACTERS))),
   text.length > SHOWN_CHARACTERS && h("p.detail", {}, "This is only the beginning. The API and the CLI return all."),
 ];
 

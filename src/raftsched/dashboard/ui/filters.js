@@ -1,10 +1,9 @@
 // The controls that filter a list. Their values are stored in the URL's query parameters.
 
-import { status } from "../api/cluster.js";
 import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
-import { route, updateQuery } from "../lib/route.js";
+import { hrefWith, route, updateQuery } from "../lib/route.js";
 import { HOUR_MS, iso, MINUTE_MS, now } from "../lib/time.js";
 import { control } from "./fields.js";
 import { icon } from "./icon.js";
@@ -20,16 +19,6 @@ export function filter(label, name, options = {}) {
 
 /** @param {string} label */
 export const search = (label) => filter(label, "q", { type: "search", "aria-keyshortcuts": "/" });
-
-// Below this cluster level, bulk actions cannot match workflow steps by name. Lists then do not match steps either, so
-// that a list shows exactly the items that its bulk actions affect.
-const STEPS_LEVEL = 3;
-
-/** Returns the filter fields for a search by name, which also matches workflow steps. */
-export function byName() {
-  const text = route().query.q?.trim();
-  return text ? { name_contains: text, search_steps: (status().data?.level ?? STEPS_LEVEL) >= STEPS_LEVEL } : {};
-}
 
 /**
  * Shows a filter that only links can set, as a button that removes the filter.
@@ -79,8 +68,17 @@ const PERIODS = {
 
 export const period = () => filter("Period", "last", { choices: PERIODS });
 
-/** Returns the start of the selected period, rounded down to the minute, because each new value restarts the search. */
-export function since() {
+// The time from which `since` counts back, the view for which it was chosen, and when that view was last drawn.
+const anchor = { ms: 0, view: "", drawnMs: 0 };
+
+/**
+ * Returns the start of the selected period. Each new value restarts the search, so it is rounded down to the minute.
+ * @param {boolean} [isFixed] keep the value while the user stays in the view, because the search may be long
+ */
+export function since(isFixed) {
   const hours = chosen("last", PERIODS);
-  return hours && iso(Math.floor(now() / MINUTE_MS) * MINUTE_MS - Number.parseInt(hours, 10) * HOUR_MS);
+  const view = hrefWith({});
+  const stays = isFixed && anchor.view === view && now() - anchor.drawnMs < MINUTE_MS;
+  Object.assign(anchor, { ms: stays ? anchor.ms : Math.floor(now() / MINUTE_MS) * MINUTE_MS, view, drawnMs: now() });
+  return hours && iso(anchor.ms - Number.parseInt(hours, 10) * HOUR_MS);
 }

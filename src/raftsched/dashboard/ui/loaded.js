@@ -1,7 +1,8 @@
 // Renders a reading (a cached API response), or a placeholder if it is loading, has failed, or is empty.
 
 import { status } from "../api/cluster.js";
-import { reload } from "../api/readings.js";
+import { reload, runSearch, stopSearch } from "../api/readings.js";
+import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { hrefWith, route } from "../lib/route.js";
@@ -43,28 +44,40 @@ export const loadedPage = (title, reading, show) => [!reading.data && heading(ti
  * @param {Child} none @param {(items: T[]) => Child} show
  */
 export function paged(reading, none, show) {
-  return loaded(reading, ({ items, next_cursor, progress }) => {
-    const searched = progress && `${Math.floor(progress.fraction * 100)} % searched`;
+  return loaded(reading, ({ items, next_cursor }) => {
     const first = route().query.cursor && h("a.button", { href: hrefWith({}) }, "First page");
     const next =
       next_cursor &&
-      (reading.pending
-        ? h("span.muted", {}, "Searching…")
-        : h("a.button", { href: hrefWith({ cursor: next_cursor }) }, items.length ? "Next page" : "Search further"));
+      !reading.pending &&
+      !reading.stopped &&
+      h("a.button", { href: hrefWith({ cursor: next_cursor }) }, items.length ? "Next page" : "Search further");
     return [
-      age(reading),
-      items.length ? show(items) : next_cursor ? empty("No match so far", searched) : none,
+      searchState(reading),
+      items.length ? show(items) : next_cursor ? empty("No match so far") : none,
       (first || next) && h("nav.row", { "aria-label": "Pages of the list" }, first, next),
     ];
   });
 }
 
 /**
- * Returns a note with the time of the results if they are old, which happens because long searches refresh rarely.
- * @param {Reading<unknown>} reading
+ * Shows the progress of a search of several pages, with a button that stops or continues it. Once the search has ended,
+ * shows the time of the results if they are old, which happens because long searches refresh rarely.
+ * @param {Reading<{next_cursor: string | null, progress?: Api.SearchProgress | null}>} reading
  */
-export function age({ readMs, pending }) {
-  const again = h("button", { onclick: () => reload() }, "Search again");
+export function searchState(reading) {
+  const { data, pages, pending, stopped, readMs } = reading;
+  if (pages && data?.next_cursor && (pending || stopped)) {
+    const fraction = data.progress?.fraction ?? 0;
+    const onclick = () => (pending ? stopSearch(reading) : runSearch(reading, true));
+    return h(
+      "div.row.muted.searching",
+      {},
+      h("span", { role: "status" }, pending ? "Searching…" : "Stopped"),
+      data.progress && [meter("Searched", fraction), `${Math.floor(fraction * 100)} %`],
+      h("button", { onclick }, pending ? "Stop" : "Continue"),
+    );
+  }
+  const again = h("button", { onclick: () => runSearch(reading, false) }, "Search again");
   return (
     !pending &&
     status().readMs - readMs > OLD_MS &&

@@ -18,6 +18,7 @@ const LOOKS = {
   PENDING: ["busy", "clock", "Waiting"],
   QUEUED: ["busy", "clock"],
   SNOOZED: ["busy", "clock"],
+  WAITED: ["busy", "clock"],
   AWAITS_CHILDREN: ["busy", "clock"],
   AWAITS_SIGNAL: ["busy", "clock"],
   JOINING: ["busy", "clock"],

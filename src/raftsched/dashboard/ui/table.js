@@ -5,10 +5,10 @@ import { h } from "../lib/dom.js";
 /** @import {Child} from "../lib/dom.js" */
 
 /**
- * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, and an
- * `actions` column hides its heading.
+ * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, a
+ * `widest` column takes more of it, and an `actions` column hides its heading.
  * @template T
- * @typedef {[string, (row: T) => Child, ("number" | "wide" | "actions")?]} Column
+ * @typedef {[string, (row: T) => Child, ("number" | "wide" | "widest" | "actions")?]} Column
  */
 
 /** @template T @param {T[]} rows @param {(row: T) => unknown} key @param {(Column<T> | false)[]} wanted */
@@ -37,14 +37,14 @@ export function table(rows, key, wanted) {
 }
 
 /**
- * Returns a compact table for phones. Each row has two lines, which are truncated at the edge of the screen.
+ * Returns a compact table for phones. Each row has two lines, or three with `more`, which are truncated at the edge of the screen.
  * @template T @param {T[]} rows @param {(row: T) => unknown} key
- * @param {(row: T) => {name: Child, status: Child, detail: Child, time: Child}} brief
+ * @param {(row: T) => {name: Child, status: Child, detail: Child, time: Child, more?: Child}} brief
  */
 export function briefTable(rows, key, brief) {
   /** @param {T} row */
   function line(row) {
-    const { name, status, detail, time } = brief(row);
+    const { name, status, detail, time, more } = brief(row);
     return h(
       "tr",
       { key: key(row) },
@@ -52,6 +52,7 @@ export function briefTable(rows, key, brief) {
       h("td", {}, status),
       h("td.detail", {}, detail),
       h("td.detail", {}, time),
+      more && h("td.more", {}, more),
     );
   }
   return h("div.table.brief", {}, h("table", {}, h("tbody", {}, rows.map(line))));

@@ -17,7 +17,7 @@ from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, movable_payloads
+from raftsched.store.jobs import job_table, key_rows, movable_payloads
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1 import execution_pb2
 
@@ -46,6 +46,7 @@ class ExecutionRecord:
     waiting: families.Wait | None = None
     journal: execution_pb2.JournalSummary | None = None
     superseded_reason: str = ""
+    job_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,12 +141,13 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         workers[row.session] = rows.SessionRow.unpack(session).worker if session is not None else ""
     # The job's row may be missing, because a deleted job is removed before its executions.
     job_row = job_table.get_definition(view, execution_row[rows.EXECUTION_JOB])
+    profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
     return ExecutionRecord(
         execution,
         row,
         workers.get(row.session, ""),
         job_name=rows.job_name(job_row) if job_row is not None else "",
-        profile=get_profile(view, execution_row[rows.EXECUTION_PROFILE]),
+        profile=profile,
         failure=failure_of(view, execution, execution_row),
         change_ms=change_ms(execution_row),
         step=step_name(view, row.job),
@@ -154,6 +156,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         journal=summary_of(view, execution),
         superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row),
         waiting=waiting_of(view, execution, row),
+        job_key=key_rows.of_job(view, execution_row[rows.EXECUTION_JOB]).text if profile.has_key else "",
     )
 
 

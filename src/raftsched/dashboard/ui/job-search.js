@@ -1,0 +1,67 @@
+// The search for jobs and executions by what their sender knows, and the line that shows this in a list: the job key
+// and the beginning of the arguments.
+
+import { status } from "../api/cluster.js";
+import { h } from "../lib/dom.js";
+import { route } from "../lib/route.js";
+import { visible } from "./data.js";
+import { filter } from "./filters.js";
+
+// The cluster levels from which bulk actions can match workflow steps, and handlers, keys and payloads. Below such a
+// level, lists do not match these either, so that a list shows exactly the items that its bulk actions affect. Nor do
+// they ask for previews, because the request may reach a node of an earlier release, which refuses unknown parameters.
+const STEPS_LEVEL = 3;
+const CONTENTS_LEVEL = 5;
+const TEXT_MAX_LENGTH = 200;
+
+const level = () => status().data?.level ?? 0;
+
+/** Whether the functions of this file know the cluster's level. Until then, a list must not be requested. */
+export const isLevelKnown = () => !status().pending;
+
+/** @param {string} [name] the query parameter */
+export function jobSearch(name = "q") {
+  const placeholder = level() >= CONTENTS_LEVEL ? "Task, name, argument or key" : "Job name or step";
+  return filter(`Search: ${placeholder}`, name, {
+    type: "search",
+    placeholder,
+    maxlength: TEXT_MAX_LENGTH,
+    "aria-keyshortcuts": "/",
+  });
+}
+
+/** Returns what the user has typed into `jobSearch`. */
+export const searchedText = (name = "q") => route().query[name]?.trim();
+
+/** Returns the filter fields for `jobSearch`. */
+export function searchFields(name = "q") {
+  const text = searchedText(name);
+  if (!text) return {};
+  return level() >= CONTENTS_LEVEL ? { text } : { name_contains: text, search_steps: level() >= STEPS_LEVEL };
+}
+
+/** Returns the options of `read` for a list with `jobSearch`. A search goes on until it ends or the user stops it. */
+export const searchOptions = (name = "q") => (searchedText(name) ? { pages: Number.POSITIVE_INFINITY } : {});
+
+/** Returns the request field that makes a list include what `argumentsLine` shows. */
+export const previews = () => ({ payload_previews: level() >= CONTENTS_LEVEL });
+
+/** @param {string} text */
+const oneLine = (text) => visible(text).replace(/\s+/g, " ");
+
+/**
+ * Shows the job key and the beginning of the payload on one line, or nothing if there is neither. Each is isolated, so
+ * that right-to-left text does not move its neighbours.
+ * @param {{key?: string, job_key?: string, payload_preview?: string}} subject
+ */
+export function argumentsLine({ job_key, key = job_key, payload_preview }) {
+  const preview = payload_preview === "{}" ? "" : oneLine(payload_preview ?? "");
+  if (!key && !preview) return undefined;
+  const title = [key && `Job key: ${oneLine(key)}`, preview].filter(Boolean).join("\n");
+  return h(
+    "div.arguments",
+    { title },
+    key && h("span.job-key", {}, h("span.muted", {}, "key "), h("bdi", { dir: "ltr" }, oneLine(key))),
+    preview && h("bdi", { dir: "ltr" }, preview),
+  );
+}

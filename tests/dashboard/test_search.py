@@ -1,0 +1,129 @@
+"""The search box finds a job by what its sender knows, and lists show the job's key and arguments."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Route, expect
+
+from tests.dashboard.shop import Shop, empty_shop, from_now
+from tests.dashboard.visitor import Visitor
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import RELEASES
+from tests.waiting import until
+
+pytestmark = pytest.mark.cluster
+
+
+def send(shop: Shop, handler: str, payload: object, **settings: object) -> str:
+    return shop.call("POST", "jobs", handler=handler, payload=payload, **{"delay": "0s"} | settings)["job_id"]
+
+
+def test_a_sent_task_is_found_by_name_argument_or_key(visitor: Visitor, shop: Shop, name: str) -> None:
+    jobs = [send(shop, f"{name}.ship", {"order": f"{name}-{order}"}, key=f"{name}/{order}") for order in (10, 11)]
+    for job in jobs:
+        shop.run_of(job, "PENDING")
+    box, rows = visitor.main.get_by_role("searchbox"), visitor.row("")
+    for view in ("runs", "jobs"):
+        visitor.open(shop.url, view)
+        expect(box).to_have_attribute("placeholder", "Task, name, argument or key")
+        for text, orders in ((f"order={name}-10", [10]), (f"{name}.SHIP", [11, 10]), (f"{name}/11", [11])):
+            box.fill(text)
+            expect(rows.locator(".arguments")).to_have_text([f'key {name}/{n}{{"order":"{name}-{n}"}}' for n in orders])
+    visitor.press("Delete")
+    visitor.sees("argument or key contains", f"{name}/11", "Found 1 job", within=visitor.dialog)
+    visitor.confirm("Delete them")
+    record = visitor.card("Bulk actions").get_by_role("listitem").first
+    visitor.sees("Delete jobs: 1 of 1", f"argument or key contains: {name}/11", within=record)
+    assert [job["job_id"] for job in shop.get(f"jobs?handler={name}.ship")["items"]] == jobs[:1]
+    shop.call("POST", f"jobs/{jobs[0]}:delete")
+
+
+def test_arguments_and_keys_stay_harmless_text(visitor: Visitor, shop: Shop, name: str) -> None:
+    payload = {"note": f"<b>{name}</b>\u202e\x1b", "bounce": "mailbox unknown", "rest": "W" * 500}
+    job = send(shop, "mail.send", payload, key="<i>\u202e" + "K" * 190, max_attempts=1)
+    shop.run_of(job, "DEAD_LETTER")
+    for view in (f"jobs?q={name}", f"jobs/{job}", f"failures?job={name}"):
+        visitor.open(shop.url, view)
+        visitor.sees(rf"<b>{name}</b>\u202e", r"key <i>\u202eKKK", within=visitor.main.locator(".arguments"))
+        expect(visitor.main.locator("b, i")).to_have_count(0)
+        assert not {"\u202e", "\x1b"} & set(visitor.main.inner_text())
+        visitor.check_accessibility()
+    visitor.main.get_by_role("link", name="All executions").click()
+    expect(visitor.main.get_by_role("searchbox")).to_have_value(name)
+    visitor.sees(f"<b>{name}</b>", within=visitor.row("mailbox unknown"))
+    visitor.open(shop.url, "failures?job=ConnectionRefusedError:+mailbox+unknown")
+    visitor.main.get_by_role("link", name="Search in errors instead").click()
+    visitor.sees("1 dead letter")
+    shop.call("POST", f"jobs/{job}:delete")
+
+
+@pytest.mark.parametrize("screen", ["phone"])
+def test_a_long_search_is_stopped_continued_and_abandoned(visitor: Visitor, tmp_path: Path) -> None:
+    page, held = visitor.page, list[Route]()
+
+    def later_page() -> Route:
+        until(lambda: page.evaluate("1") and held, "the next page of the search is requested")
+        return held.pop()
+
+    with empty_shop(tmp_path / "cluster") as shop:
+        later = {"delay": "86400s"}
+        send(shop, "ship", "the older needle", **later)
+        # One page of a search cannot read all of these.
+        for _ in range(9):
+            send(shop, "ship", "x" * 4_000_000, **later)
+        send(shop, "ship", "the newer needle", **later)
+        page.route("**/api/jobs?*cursor=*", lambda route: held.append(route))
+        visitor.open(shop.url, "jobs?q=needle")
+        visitor.sees("the newer needle", "Searching…")
+        expect(visitor.main.get_by_role("progressbar")).to_be_visible()
+        visitor.check_accessibility()
+        stopped_at = later_page().request.url
+        with page.expect_event("requestfailed", lambda request: request.url == stopped_at):
+            visitor.press("Stop")
+        visitor.sees("the newer needle", "Stopped")
+
+        visitor.press("Continue")
+        assert later_page().request.url == stopped_at
+        with page.expect_event("requestfailed", lambda request: request.url == stopped_at):
+            visitor.main.get_by_role("searchbox").fill("er needle")
+        later_page()
+        visitor.press("Stop")
+        page.route("**/api/jobs?*cursor=*", lambda route: route.continue_())
+        visitor.press("Continue")
+        expect(visitor.row("").locator(".arguments")).to_have_text(['"the newer needle"', '"the older needle"'])
+        expect(visitor.main.get_by_role("progressbar")).to_have_count(0)
+        page.close()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_lists_work_while_a_balancer_reaches_a_node_of_0_4_0(visitor: Visitor, tmp_path: Path) -> None:
+    (earlier,) = (release for release in RELEASES if str(release) == "0.4.0")
+    with closing(MixedCluster(tmp_path / "cluster", nodes=2)) as cluster:
+        cluster.install(1, earlier.python)
+        cluster.install(2, NEW)
+        shop, url = Shop(cluster.start()), cluster.http_url(2)
+        cluster.wait_level(4)
+        until(lambda: (seen := cluster.status(2)) and all(node.http_url for node in seen.nodes), "both URLs are known")
+        job = shop.job("invoice-4711", run_at=from_now(days=9))
+        shop.call("POST", f"jobs/{job}:trigger")
+        send(shop, "ship", {"order": 4711}, delay="86400s")
+
+        def to_earlier_node(route: Route) -> None:
+            headers = {name: value for name, value in route.request.headers.items() if name != "origin"}
+            route.fulfill(response=route.fetch(url=route.request.url.replace(url, shop.url), headers=headers))
+
+        visitor.page.route(lambda path: path.startswith(f"{url}/api/") and "/events" not in path, to_earlier_node)
+        views = {"failures?job=4711": "No failure matches", f"jobs/{job}": "History", "runs?q=4711": "invoice-4711"}
+        for view, text in (views | {"jobs?q=4711": "invoice-4711"}).items():
+            visitor.open(url, view)
+            visitor.sees(text)
+        expect(visitor.main.get_by_role("searchbox")).to_have_attribute("placeholder", "Job name or step")
+        expect(visitor.row("")).to_have_count(1)
+        visitor.press("Pause")
+        visitor.sees("Found 1 job", within=visitor.dialog)
+        visitor.confirm("Pause them")
+        visitor.sees("Pause jobs: 1 of 1", "Name contains: 4711", within=visitor.card("Bulk actions"))
+        visitor.page.unroute_all(behavior="ignoreErrors")
+        visitor.page.close()
