@@ -5,8 +5,8 @@ import { h } from "../lib/dom.js";
 /** @import {Child} from "../lib/dom.js" */
 
 /**
- * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, a
- * `widest` column takes more of it, and an `actions` column hides its heading.
+ * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, and an
+ * `actions` column hides its heading. A `widest` column gets extra width if the table shows arguments.
  * @template T
  * @typedef {[string, (row: T) => Child, ("number" | "wide" | "widest" | "actions")?]} Column
  */
