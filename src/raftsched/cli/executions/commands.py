@@ -157,7 +157,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("fired", found.fire_time),
         ("wait times out" if found.waiting else "runs again", found.retry_time),
         ("started", found.start_time),
-        ("ended", found.end_time),
+        ("suspended" if found.waiting else "ended", found.end_time),
         ("attempt", found.attempt),
         ("lost leases", found.lost_leases or None),
         ("worker", found.worker),

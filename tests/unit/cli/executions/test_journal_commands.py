@@ -38,8 +38,9 @@ def test_a_journal_is_shown_with_its_tree(cluster: LocalCluster) -> None:
     assert "one of the signals" in why("WAITS_FOR_SIGNAL", '"paid" or "void"')
 
 
-def test_the_wait_of_a_cancelled_flow_is_not_shown_as_pending(cluster: LocalCluster) -> None:
+def test_a_wait_is_shown_neither_as_an_end_nor_as_pending_after_a_cancel(cluster: LocalCluster) -> None:
     run(cluster, "await paid")
+    assert "\nsuspended " in cli.text("execution", "get", "1")
     cli.text("job", "cancel", "flow")
     assert "no outcome" in cli.text("job", "journal", "flow").splitlines()[-1]
 
