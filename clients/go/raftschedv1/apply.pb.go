@@ -1259,7 +1259,10 @@ type ReportSchedulesRequest struct {
 	// The error's reason, such as PERMISSION_DENIED.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The error's message. Only its beginning is kept.
-	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// The worker has sent this report before. If the cluster has found all its schedules registered since, the request
+	// is ignored: they can only be missing again because a newer version has changed them.
+	IsRepeat      bool `protobuf:"varint,7,opt,name=is_repeat,json=isRepeat,proto3" json:"is_repeat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1334,6 +1337,13 @@ func (x *ReportSchedulesRequest) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *ReportSchedulesRequest) GetIsRepeat() bool {
+	if x != nil {
+		return x.IsRepeat
+	}
+	return false
 }
 
 type ReportSchedulesResponse struct {
@@ -1472,14 +1482,15 @@ const file_raftsched_v1_apply_proto_rawDesc = "" +
 	"\vwants_tasks\x18\x02 \x01(\bR\n" +
 	"wantsTasks\x12\x18\n" +
 	"\aorphans\x18\x03 \x03(\tR\aorphans\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd4\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xf1\x01\n" +
 	"\x16ReportSchedulesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12-\n" +
 	"\x12schedule_namespace\x18\x03 \x01(\tR\x11scheduleNamespace\x12%\n" +
 	"\x04jobs\x18\x04 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05error\"/\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x1b\n" +
+	"\tis_repeat\x18\a \x01(\bR\bisRepeat\"/\n" +
 	"\x17ReportSchedulesResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index*\x95\x01\n" +
 	"\fResourceKind\x12\x1d\n" +

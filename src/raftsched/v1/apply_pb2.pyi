@@ -227,20 +227,22 @@ class SyncSchedulesResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[Ensured, _Mapping]]] = ..., wants_tasks: bool = ..., orphans: _Optional[_Iterable[str]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ReportSchedulesRequest(_message.Message):
-    __slots__ = ("namespace", "session", "schedule_namespace", "jobs", "reason", "error")
+    __slots__ = ("namespace", "session", "schedule_namespace", "jobs", "reason", "error", "is_repeat")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SCHEDULE_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    IS_REPEAT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     session: int
     schedule_namespace: str
     jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.Job]
     reason: str
     error: str
-    def __init__(self, namespace: _Optional[str] = ..., session: _Optional[int] = ..., schedule_namespace: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., reason: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    is_repeat: bool
+    def __init__(self, namespace: _Optional[str] = ..., session: _Optional[int] = ..., schedule_namespace: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., reason: _Optional[str] = ..., error: _Optional[str] = ..., is_repeat: bool = ...) -> None: ...
 
 class ReportSchedulesResponse(_message.Message):
     __slots__ = ("index",)

@@ -65,4 +65,5 @@ COMMENTS = {
     'raftsched.v1.ReportSchedulesRequest.jobs': 'The schedules, as in TaskSet.jobs but without a namespace. An empty list withdraws the report.',
     'raftsched.v1.ReportSchedulesRequest.reason': "The error's reason, such as PERMISSION_DENIED.",
     'raftsched.v1.ReportSchedulesRequest.error': "The error's message. Only its beginning is kept.",
+    'raftsched.v1.ReportSchedulesRequest.is_repeat': 'The worker has sent this report before. If the cluster has found all its schedules registered since, the request is ignored: they can only be missing again because a newer version has changed them.',
 }

@@ -43,6 +43,9 @@ async def report_schedules(
 def _change(request: ReportSchedulesRequest, view: View) -> ReportSchedules | None:
     if not task_versions.may_report(view, request.session, request.namespace):
         return None
+    stored = task_versions.get_report(view, request.session)
+    if request.is_repeat and not stored.schedules:
+        return None
     # The names are cut and not validated, since an invalid one may be the reason for the report.
     namespace = _line(request.schedule_namespace)
     for job in request.jobs:
@@ -60,7 +63,7 @@ def _change(request: ReportSchedulesRequest, view: View) -> ReportSchedules | No
         )
     for one in report.schedules:
         one.name = _line(one.name)
-    if report == task_versions.get_report(view, request.session):
+    if report == stored:
         return None
     return ReportSchedules(session=request.session, session_namespace=request.namespace, report=report)
 

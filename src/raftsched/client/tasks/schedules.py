@@ -64,6 +64,8 @@ class Registrar:
         self._orphans: set[str] = set()
         # The cluster's refusal of the latest round, until a round succeeds.
         self.refusal: RaftschedError | None = None
+        # The session for which the cluster has taken the report of a refusal; 0 again after a round has succeeded.
+        self._reported_session = 0
 
     async def register(self, client: Client) -> list[Ensured]:
         """Makes every change at once, whatever workers run, and returns the effect on each schedule."""
@@ -120,6 +122,7 @@ class Registrar:
         try:
             if refusal is not None:
                 request.reason, request.error = refusal.reason, str(refusal)
+                request.is_repeat = session == self._reported_session
                 request.jobs.extend(self._task_set(client.namespace).jobs)
             for job in request.jobs:
                 # The token may have no role in this namespace.
@@ -128,6 +131,7 @@ class Registrar:
         except RaftschedError as error:
             logger.debug("the cluster has not taken the report about the schedules: %s", error)
             return not error.retryable
+        self._reported_session = session if refusal is not None else 0
         return True
 
     async def _vote(self, client: Client) -> list[Ensured]:

@@ -103,6 +103,16 @@ async def test_a_workers_report_lasts_until_that_definition_is_registered(teams:
     assert problems(teams) == []
 
 
+async def test_an_old_worker_reports_nothing_when_a_deployment_changes_its_schedule(teams: Teams) -> None:
+    worker, deployment, old = await teams.client(Role.WORKER), await teams.client(Role.EDITOR), registrar()
+    await registrar().register(deployment)
+    session = await refused(teams, old, worker)
+    await registrar(priority=3).register(deployment)
+    with pytest.raises(PermissionDenied):
+        await old.run_round(worker, session)
+    assert problems(teams) == []
+
+
 async def test_a_report_ends_with_its_session_or_a_round_that_succeeds(teams: Teams) -> None:
     application, one = await teams.client(Role.APPLICATION), registrar(calendars=["holidays"])
     session = await refused(teams, registrar(queue="mail"), application)
