@@ -99,8 +99,9 @@ def dead_letters(
         if len(found) < len(ids):
             raise StoreCorrupt(f"execution {ids[~exists][0]} is in the index of dead letters, but its row is missing")
         found = found.where(may_match := matcher.may_match(found))
-        each = zip(entries["dead_ms"][may_match].tolist(), found.ids.tolist(), found.rows(), strict=True)
-        for dead_ms, execution, execution_row in each:
+        times_ms = dict(zip(found.ids.tolist(), entries["dead_ms"][may_match].tolist(), strict=True))
+        for execution, execution_row in matcher.candidates(found):
+            dead_ms = times_ms[execution]
             matcher.cost += LOOKUP_COST
             if matcher.candidate_matches(execution, execution_row):
                 before = execution + 1 if backwards else execution - 1
@@ -180,7 +181,7 @@ class _Search:
         found, _ = self._reader.find(ids)
         found = found.where(matcher.may_match(found))
         self._window = _WIDE_WINDOW if found else _WIDEST_WINDOW
-        for execution, execution_row in matcher.candidates(found):
+        for execution, execution_row in reversed(matcher.candidates(found)):
             if matcher.candidate_matches(execution, execution_row):
                 self._window = _WINDOW
                 yield Progress(execution, matcher.take_cost(), (execution, execution_row))

@@ -1,7 +1,5 @@
 """Evaluates job and execution filters on stored rows, and adds up the cost so that a search can bound its work."""
 
-from collections.abc import Iterable
-
 import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -71,6 +69,11 @@ class _Matcher:
         read_cost = self._view.read_bytes // _BYTES_PER_COST
         cost, self.cost, self._read_cost = self.cost + read_cost - self._read_cost, 0, read_cost
         return cost
+
+    def _charged(self, has_contents: bool) -> bool:
+        """Adds the bytes just read to `cost` at once, so that a scan reports its progress after a large payload."""
+        self.cost = self.take_cost() + _CONTENTS_COST
+        return has_contents
 
     def _profile_matches(self, profile: bytes) -> bool:
         known = self._profiles.get(profile)
@@ -142,12 +145,8 @@ class JobMatcher(_Matcher):
             and (not self._only_recurring or self._recurs(packed_job, job_row))
             and (not self._state or self._state_matches(job_row))
             and (not self._last_outcomes or self._outcome_matches(job_row))
-            and (not self._contents or self._has_contents(self._contents, packed_job, job_row))
+            and (not self._contents or self._charged(self._contents.job_matches(packed_job, job_row)))
         )
-
-    def _has_contents(self, wanted: contents.Contents, packed_job: bytes, job_row: bytes) -> bool:
-        self.cost += _CONTENTS_COST
-        return wanted.job_matches(packed_job, job_row)
 
     def _recurs(self, packed_job: bytes, job_row: bytes) -> bool:
         self.cost += LOOKUP_COST
@@ -216,13 +215,13 @@ class ExecutionMatcher(_Matcher):
             may_match[may_match.nonzero()] = matching[profiles.searchsorted(of_each)]
         return may_match
 
-    def candidates(self, found: ExecutionBatch) -> Iterable[tuple[int, bytes]]:
-        """Returns the (id, row) pairs, in reverse order, of the executions that batched reads cannot rule out."""
-        pairs = zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True)
+    def candidates(self, found: ExecutionBatch) -> list[tuple[int, bytes]]:
+        """Returns the (id, row) pairs of the executions that batched reads cannot rule out."""
+        pairs = list(zip(found.ids.tolist(), found.rows(), strict=True))
         if not self._contents:
             return pairs
         self.cost += LOOKUP_COST * len(found)
-        return self._contents.candidate_executions(list(pairs))
+        return self._contents.candidate_executions(pairs)
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
         return (
@@ -241,12 +240,8 @@ class ExecutionMatcher(_Matcher):
             and (not self._parent or self._parent_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
             and (not self._needs_error or self._error_matches(execution, execution_row))
-            and (not self._contents or self._has_contents(self._contents, execution, execution_row))
+            and (not self._contents or self._charged(self._contents.execution_matches(execution, execution_row)))
         )
-
-    def _has_contents(self, wanted: contents.Contents, execution: int, execution_row: bytes) -> bool:
-        self.cost += _CONTENTS_COST
-        return wanted.execution_matches(execution, execution_row)
 
     def _job_matches(self, packed_job: bytes) -> bool:
         self.cost += LOOKUP_COST
