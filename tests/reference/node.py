@@ -33,6 +33,7 @@ from raftsched.raft.background import InlineBackground
 from raftsched.state.commands import bulk
 from raftsched.state.results import Reclaimed, Result, SessionOpened
 from raftsched.state.rules.dependencies import instances, work_queue
+from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from tests.snapshots import write_snapshot
@@ -138,6 +139,9 @@ class Node(LocalCore):
 
     def _step_bulk(self) -> bool:
         index = self.machine.applied_index
+        # A search in payloads reads the latest commit.
+        if bulk_actions.running(self.machine.view()):
+            self.machine.commit()
         self._bulk.poll(self._monotonic_s)
         return self.machine.applied_index > index
 

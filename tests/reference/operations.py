@@ -13,7 +13,7 @@ from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import LeasedMany
 from raftsched.store import id_columns
-from tests.reference import comparison, key_calls, rules, tree_calls
+from tests.reference import comparison, key_calls, rules, searches, tree_calls
 from tests.reference.deployments import Key, Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.node import READY_ENOUGH
@@ -175,7 +175,7 @@ def change_jobs(world: World, step: Step) -> None:
         _run(world, step, f"job {verb} {' '.join(map(str, keys.values()))}")
     else:
         matches = _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))
-        keys = {job: job.id for job in reversed(_jobs(world, step)) if matches(job, job.spec.handler)}
+        keys = {job: job.id for job in reversed(_jobs(world, step)) if matches(job)}
         if verb == "cancel":
             # It takes only unfinished jobs, and leaves descendants to the cancel of their ancestor.
             above = {one for job in keys for one in job.unfinished}
@@ -352,7 +352,7 @@ def change_executions(world: World, step: Step) -> None:
             "cancel_execution": ("execution cancel", BulkKind.CANCEL_EXECUTIONS),
         }[verb]
         matches = _by_filter(world, step, command, kind, **settings)
-        chosen = [one for one in found if matches(one.job, one.spec.handler)]
+        chosen = [one for one in found if matches(one)]
         chosen = [one for one in chosen if not step.ends or {*chosen}.isdisjoint(one.job.ancestors)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         had_due = bool(world.model.due())
@@ -366,7 +366,7 @@ def change_executions(world: World, step: Step) -> None:
         freed = {one.job for one in chosen}
         queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.predecessors))]
         moved_up = [one for job in queues for one in job.unfinished if not one.id]
-        for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
+        for job in [job for job in reversed(world.model.due()) if step.ends and matches(job)]:
             chosen += world.model.cancel_due(job)
             step.rule = 8
         # A cancel that takes unfired jobs may also take a tick that has just left an overlap queue.
@@ -533,24 +533,38 @@ def _flags(settings: dict[str, bool]) -> str:
     return "".join(f" --{name.replace('_', '-')}" for name, is_set in settings.items() if is_set)
 
 
-def _by_filter(world: World, step: Step, command: str, kind: BulkKind, **settings: bool) -> Callable[[Job, str], bool]:
-    """Runs a bulk action through the command line or the client. Returns its filter, for a job and a handler."""
+def _by_filter(
+    world: World, step: Step, command: str, kind: BulkKind, **settings: bool
+) -> Callable[[Job | Execution], bool]:
+    """Runs a bulk action through the command line or the client. Returns its filter."""
     # The cluster refuses a handler that no job has had.
     handlers = sorted({job.spec.handler for job in world.model.present()})
     handler, label = step.rng.choice((None, *handlers)), step.rng.choice((None, None, *LABELS))
-    options = [f"--handler {handler}"] * bool(handler) + [f"--label env={label}"] * bool(label) or ["--all"]
-    line = f"{command} {' '.join(options)}{_flags(settings)} --yes --wait"
+    options = [f"--handler {handler}"] * bool(handler) + [f"--label env={label}"] * bool(label)
+    # `job cancel --key` is no bulk action.
+    wanted = searches.drawn(world, step, may_use_key=command != "job cancel") if "searches" in world.features else None
+    # The action may delete what the filter needs.
+    spared = wanted.spared() if wanted else set()
+    options += [wanted.options] if wanted else []
+    line = f"{command} {' '.join(options) or '--all'}{_flags(settings)} --yes --wait"
     if step.rng.random() < 0.5:
         _run(world, step, line)
     else:
         step.text = f"as a client: {line}"
         where = ({"handler": handler} if handler else {}) | ({"labels": {"env": label}} if label else {})
+        where |= {wanted.field: wanted.value} if wanted else {}
         world.clients[step.namespace].create_bulk_action(kind, all=not where, **where, **settings)
-    return lambda job, its_handler: (
-        job.spec.namespace == step.namespace
-        and handler in (None, its_handler)
-        and label in (None, job.spec.labels["env"])
-    )
+
+    def matches(item: Job | Execution) -> bool:
+        job = item if isinstance(item, Job) else item.job
+        return (
+            job.spec.namespace == step.namespace
+            and handler in (None, item.spec.handler)
+            and label in (None, job.spec.labels["env"])
+            and item not in spared
+        )
+
+    return matches
 
 
 def _run(world: World, step: Step, line: str) -> None:
@@ -587,6 +601,7 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     key_calls.repeat_request: (4, "job keys"),
     key_calls.cancel_by_key: (2, "job keys"),
     key_calls.misuse_key: (1, "job keys"),
+    searches.search: (10, "searches"),
     finish: (8, None),
     wait: (8, None),
     remove_history: (4, "retention"),

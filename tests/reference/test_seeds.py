@@ -23,6 +23,8 @@ TREE_SEEDS = (1052,)
 # In seed 2010, `why` must not advise a bulk replay that a job key would refuse in part.
 # Seed 2116 cancels by key.
 KEY_SEEDS = (2010, 2116)
+# Between them, these seeds give bulk actions each of the filters `text`, `payload_contains` and `key`.
+SEARCH_SEEDS = (3003, 3006)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 20
 FIRST_TREE_MUTANT_SEED = 1_060
@@ -30,7 +32,7 @@ FIRST_TREE_MUTANT_SEED = 1_060
 
 def test_the_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
-    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS):
+    for seed in (*SEEDS, *TREE_SEEDS, *KEY_SEEDS, *SEARCH_SEEDS):
         outcome = trial.run(seed)
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made

@@ -41,6 +41,8 @@ _TREE_CHANCES = {"trees": 0.6, "limits": 0.3, "few roots": 0.6, "default limit":
 FIRST_TREE_SEED = 1_000
 _KEY_CHANCES = {"job keys": 0.6}
 FIRST_KEY_SEED = 2_000
+_SEARCH_CHANCES = {"searches": 0.8}
+FIRST_SEARCH_SEED = 3_000
 _MEMORY = Path("/dev/shm")
 
 
@@ -71,6 +73,7 @@ def features_of(seed: int) -> frozenset[str]:
     chosen = [name for pair in _PAIRS for name in rng.choice((pair, pair[:1], pair[1:]))]
     chances = _CHANCES | _TREE_CHANCES if seed >= FIRST_TREE_SEED else _CHANCES
     chances = chances | _KEY_CHANCES if seed >= FIRST_KEY_SEED else chances
+    chances = chances | _SEARCH_CHANCES if seed >= FIRST_SEARCH_SEED else chances
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -249,3 +250,13 @@ async def test_names_work_below_level_2(client: Client) -> None:
     assert (await client.update("by name", retry={"max_attempts": 7})).retry.max_attempts == 7
     assert [one async for one in client.backfills("by name")] == []
     assert (await client.cancel("by name")).id == job.id
+
+
+@only_old
+async def test_an_old_node_refuses_a_search_in_payloads_and_lists_without_previews(client: Client) -> None:
+    job = await client.create("search.me", payload=b"4711", delay=3_600)
+    for field in ("text", "payload_contains", "key"):
+        where: Any = {field: "4711"}
+        with pytest.raises(NodeTooOld, match=r"0\.5\.0"):
+            await anext(client.list(**where))
+    assert job.id in [one.id async for one in client.list(payload_previews=True) if not one.payload_preview]

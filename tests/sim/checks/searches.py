@@ -1,19 +1,22 @@
 """Checks the list APIs: searches against a full scan of the rows, and pagination across different nodes."""
 
 import random
+import re
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from google.protobuf.message import Message
 
 from raftsched.api.jobs.messages import timestamp
+from raftsched.state.queries.executions import execution_record, own_payload
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.failures import failure_of
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.world.timeline import Violation
 from tests.unit.state.support.due_entries import due_entries
@@ -81,6 +84,13 @@ def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, byt
     }
     if job_table.get(view, keys.pack_id(like.job)):
         conditions["job_id"] = (like.job, lambda _, row: row.job == like.job)
+    own = {
+        one: own_payload(view, execution_record(view, one, row, {}))
+        for one, (_, row) in stored.items()
+        if row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+    }
+    field, part, has_part = _drawn_contents(view, rng, like.job, own.get(model))
+    conditions[field] = (part, lambda one, row: has_part(row.job, settings(one).handler, own.get(one)))
     chosen = dict(rng.sample(list(conditions.items()), rng.randint(1, 3)))
     wanted = execution_pb2.ExecutionFilter(**{name: value for name, (value, _) in chosen.items()})
     right = [one for one, (row, _) in stored.items() if all(holds(one, row) for _, holds in chosen.values())]
@@ -109,17 +119,42 @@ def _check_jobs(view: View, rng: random.Random) -> None:
         if kind != rows.DUE_RETRY
     }
     wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))
-    right = [
-        keys.unpack_id(key)
-        for key, row in job_table.scan(view)
-        if wanted.name_contains in rows.JobRow.unpack(row).name.upper()
-    ]
+    stored = {keys.unpack_id(key): row for key, row in job_table.scan(view)}
+    right = [job for job, row in stored.items() if wanted.name_contains in rows.JobRow.unpack(row).name.upper()]
+    if right and rng.random() < 0.5:
+        field, part, has_part = _drawn_contents(view, rng, rng.choice(right), None)
+        setattr(wanted, field, part)
+        right = [job for job in right if has_part(job, get_profile(view, stored[job][rows.JOB_PROFILE]).handler, None)]
     limit = rng.randint(1 + len(right) // 10, 1 + len(right))
     _compare(
         wanted, all_pages(lambda at: jobs.by_id(view, wanted, at, newest_first=True), keys.MAX_ID, limit), right[::-1]
     )
     right.sort(key=lambda job: due_ms.get(job, keys.MAX_MS))
     _compare(wanted, all_pages(lambda at: jobs.by_next_run(view, wanted, at), (0, 0), limit, 200), right)
+
+
+def _drawn_contents(
+    view: View, rng: random.Random, model: int, own: bytes | None
+) -> tuple[str, str, Callable[[int, str, bytes | None], bool]]:
+    """Draws one of the fields `text`, `payload_contains` and `key`, with a value that is taken from the job `model`.
+
+    Also returns the condition, on a job, a handler and an execution's own payload.
+    """
+
+    def texts(job: int, handler: str, payload: bytes | None) -> list[str]:
+        packed_job, step = keys.pack_id(job), step_name(view, job)
+        if (job_row := job_table.get(view, packed_job)) is None:
+            return []
+        payload = view.get(view.tables.payloads, packed_job) or b"" if payload is None else payload
+        key, title = key_rows.of_job(view, packed_job).text, step.title if step else ""
+        return [key, payload.decode(errors="replace"), rows.job_name(job_row), title, handler]
+
+    field, compared = rng.choice((("key", slice(1)), ("payload_contains", slice(1, 2)), ("text", slice(None))))
+    of_model = [*filter(None, texts(model, "", own)[compared]), "a"]
+    if field == "key":
+        return field, of_model[0], lambda *item: texts(*item)[compared] == of_model[:1]
+    part = rng.choice(re.findall(r"[\w-]{1,8}", " ".join(of_model)[:200]) or "a")
+    return field, part.upper(), lambda *item: any(part.lower() in text.lower() for text in texts(*item)[compared])
 
 
 def _compare(wanted: Message, found: list[int], right: list[int]) -> None:

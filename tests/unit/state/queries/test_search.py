@@ -26,7 +26,8 @@ ROUNDS, JOBS = 20, 5_000
 def mixed_minute(node: Node, session: int, rng: random.Random) -> None:
     node.advance(MINUTE_MS)
     node.create(rng.randint(200, 400), due_ms=node.now_ms, handler=rng.choice("ab"), namespace=rng.choice("xy"))
-    node.create(70, due_ms=node.now_ms + rng.choice((1_000, HOUR_MS)))
+    payloads = [b"order-%d " % rng.randrange(50) + b"." * rng.choice((0, 0, 3_000)) for _ in range(70)]
+    node.create(70, due_ms=node.now_ms + rng.choice((1_000, HOUR_MS)), payloads=payloads)
     node.fire()
     leased = node.lease(session)
     odd = rng.sample(list(leased.executions), 16)
