@@ -17,7 +17,8 @@ def run() -> None:
 
     gc.freeze()
     gc.enable()
-    main(prog_name="raftsched")
+    # On Windows, click would expand wildcards and variables in arguments, even in quoted ones.
+    main(prog_name="raftsched", windows_expand_args=False)
 
 
 if __name__ == "__main__":

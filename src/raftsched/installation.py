@@ -4,10 +4,11 @@
 application needs. If both are installed, the later installation has overwritten the files that they share.
 """
 
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
+
+from raftsched import system
 
 SERVER = "raftsched"
 CLIENT = "raftsched-client"
@@ -32,7 +33,7 @@ def version_of(distribution: str) -> str | None:
 def require_server(feature: str) -> None:
     """Raises NotInstalled unless the server's code can run here. Call it before importing any of that code."""
     server, client = version_of(SERVER), version_of(CLIENT)
-    if sys.platform == "win32":
+    if system.IS_WINDOWS:
         raise NotInstalled(
             f"{feature} needs the server, which does not run on Windows: install {SERVER} in WSL or in a container"
         )

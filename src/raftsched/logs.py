@@ -8,7 +8,7 @@ import structlog
 from structlog.tracebacks import ExceptionDictTransformer
 from structlog.typing import EventDict, Processor, WrappedLogger
 
-from raftsched import masking
+from raftsched import masking, system
 
 LogFormat = Literal["text", "json"]
 LOG_FORMATS = ("text", "json")
@@ -57,7 +57,8 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
         traceback = structlog.processors.ExceptionRenderer(ExceptionDictTransformer(show_locals=False))
         render: list[Processor] = [traceback, structlog.processors.JSONRenderer(default=str)]
     else:
-        colors = sys.stderr.isatty()
+        # On Windows, structlog refuses to use colours without the package colorama.
+        colors = sys.stderr.isatty() and not system.IS_WINDOWS
         # The padding is passed by position, because the parameter's name differs between releases of structlog.
         console = structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=structlog.dev.plain_traceback)
         render = [console]

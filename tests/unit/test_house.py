@@ -24,6 +24,8 @@ GENERATED = (PACKAGE / "v1", PACKAGE / "internal", PACKAGE / "client" / "enums")
 
 # From the top; a layer imports only those after it.
 LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "inputs", "model")
+# Every layer may import these.
+SHARED = {"v1", "access_tokens", "descriptors", "installation", "masking", "pki", "process_one", "saved_text", "system"}
 PURE_LAYERS = ("state", "inputs", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
@@ -111,8 +113,7 @@ def objection(layer: str, name: str) -> str | None:
     parts = name.split(".")
     if layer in PURE_LAYERS and parts[0] in NOT_IN_PURE_LAYERS:
         return f"{layer}/ is pure"
-    shared = {"v1", "access_tokens", "descriptors", "installation", "masking", "pki", "process_one", "saved_text"}
-    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {*shared, layer}:
+    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {*SHARED, layer}:
         return None
     if layer == "client":
         return "client/ knows only itself and the stubs"

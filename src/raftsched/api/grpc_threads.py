@@ -6,12 +6,10 @@ it applies only while operations are frequent.
 """
 
 import logging
-import os
-import sys
 import threading
 import time
-from contextlib import suppress
-from pathlib import Path
+
+from raftsched import system
 
 logger = logging.getLogger(__name__)
 
@@ -36,16 +34,9 @@ class GrpcThreads:
 
 def set_batching(is_on: bool) -> None:
     """Changes the policy of gRPC's threads, unless the operator has chosen one for the process."""
-    if sys.platform != "linux":
-        return
     pollers = {thread.native_id for thread in threading.enumerate() if "_poll_wrapper" in thread.name}
+    threads = (thread for thread, name in system.thread_names() if thread in pollers or name == b"event_engine")
     try:
-        for task in Path("/proc/self/task").iterdir() if os.sched_getscheduler(0) == os.SCHED_OTHER else ():
-            # A thread may end meanwhile.
-            with suppress(FileNotFoundError, ProcessLookupError):
-                if int(task.name) in pollers or (task / "comm").read_text() == "event_engine\n":
-                    os.sched_setscheduler(
-                        int(task.name), os.SCHED_BATCH if is_on else os.SCHED_OTHER, os.sched_param(0)
-                    )
+        system.set_batch_scheduling(threads, is_on)
     except OSError as error:
         logger.debug("the scheduling policy of gRPC's threads stays: %s", error)

@@ -3,7 +3,6 @@
 import functools
 import inspect
 import math
-import os
 import sys
 import threading
 import types
@@ -13,6 +12,7 @@ from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
+from raftsched import system
 from raftsched.client.async_client import Client
 from raftsched.client.calls.create_calls import BatchSender
 from raftsched.client.calls.part import Page
@@ -124,7 +124,7 @@ def _replace_locks() -> None:
         client._lock = threading.RLock()
 
 
-os.register_at_fork(after_in_child=_replace_locks)
+system.register_at_fork(after_in_child=_replace_locks)
 
 
 class SyncClient:

@@ -5,9 +5,9 @@ file, a restart would forget corruption that only a comparison with the peers ha
 wrong data, become leader, and send that data to other nodes in a snapshot.
 """
 
-import os
 from pathlib import Path
 
+from raftsched import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.durable import sync_directory
 
@@ -21,7 +21,7 @@ def write(data_dir: Path, problem: str) -> None:
     with (data_dir / NAME).open("w", encoding="utf-8") as file:
         file.write(f"{problem}\n")
         file.flush()
-        os.fsync(file.fileno())
+        system.sync_file(file.fileno())
     sync_directory(data_dir)
 
 

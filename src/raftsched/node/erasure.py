@@ -3,7 +3,6 @@
 The node keeps its rows, its vote, and the log entries that it has not applied yet. It starts after any interruption.
 """
 
-import os
 import shutil
 from contextlib import closing
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import lmdb
 
+from raftsched import system
 from raftsched.model.errors import NodeNotReady
 from raftsched.node import corruption_note
 from raftsched.node.repair import LOG, SET_ASIDE_PREFIX, SNAPSHOTS, STATE, checked_files, open_state
@@ -43,7 +43,7 @@ def erase(data_dir: Path) -> Erased:
         state = view.state()
     with state_file.open("rb") as file:
         # The last commit's meta page may not be on the disk yet, and the log could no longer make up for its loss.
-        os.fsync(file.fileno())
+        system.sync_file(file.fileno())
     _compact_log(data_dir / LOG, state)
     for snapshot in (data_dir / SNAPSHOTS).glob("*.snapshot"):
         snapshot.unlink()

@@ -15,10 +15,14 @@ def raise_open_files_limit() -> int:
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, WANTED_OPEN_FILES)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
+    # macOS reports no hard limit, but refuses more than its setting kern.maxfilesperproc.
+    while soft != resource.RLIM_INFINITY and soft < wanted:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
         except (OSError, ValueError) as error:
-            logger.warning("the limit on open files stays at %d: %s", soft, error)
-            return soft
+            if (wanted := wanted // 2) <= soft:
+                logger.warning("the limit on open files stays at %d: %s", soft, error)
+                return soft
+        else:
+            break
     return wanted

@@ -3,7 +3,6 @@
 No log is written. When the node starts, its log begins at the restored state's index.
 """
 
-import os
 import shutil
 import time
 from collections.abc import Callable
@@ -13,6 +12,7 @@ from typing import NamedTuple
 
 import lmdb
 
+from raftsched import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity
@@ -64,7 +64,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
         with (staged / "data.mdb").open("xb") as file:
             header = read(file.write) if read else read_backup(backup, file.write)
             file.flush()
-            os.fsync(file.fileno())
+            system.sync_file(file.fileno())
         try:
             contents = _prepare_state(staged, header, backup)
         except lmdb.Error as error:
@@ -125,5 +125,5 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> Backu
     (directory / "lock.mdb").unlink(missing_ok=True)
     with data.open("rb") as file:
         # The store's commit does not sync LMDB's meta page, so the file is synced here.
-        os.fsync(file.fileno())
+        system.sync_file(file.fileno())
     return contents

@@ -5,14 +5,12 @@ saved, so they cannot disagree about what it holds. Error messages never quote a
 """
 
 import codecs
-import os
 import re
 import ssl
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from raftsched import system
 
 _BEGIN = re.compile(rb"-----BEGIN ([A-Z0-9 #]+)-----")
 # The tag of an ASN.1 SEQUENCE, followed by a long-form length or by the length of a P-256 key.
@@ -145,29 +143,13 @@ def reason_of(error: Exception) -> str:
 def trust(context: ssl.SSLContext, certificates: bytes) -> None:
     """Makes the context trust each PEM certificate, as gRPC does, even if it is no root. Raises ssl.SSLError."""
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    with _as_file(certificates) as file:
+    with system.private_file(certificates) as file:
         context.load_verify_locations(file)
 
 
 def present(context: ssl.SSLContext, chain: bytes, key: bytes) -> None:
     """Makes the context present the PEM chain. Raises ssl.SSLError."""
-    with _as_file(chain) as chain_file, _as_file(key) as key_file:
+    # `ssl` reads keys only from files.
+    with system.private_file(chain) as chain_file, system.private_file(key) as key_file:
         # Without the empty password, OpenSSL would prompt on the terminal if the key is encrypted.
         context.load_cert_chain(chain_file, key_file, password="")
-
-
-@contextmanager
-def _as_file(content: bytes) -> Iterator[str]:
-    """Yields the path of a private temporary file with `content`, since `ssl` reads keys only from files.
-
-    On Linux the file exists only in memory.
-    """
-    if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
-        with open(os.memfd_create("pem"), "wb") as file:
-            file.write(content)
-            file.flush()
-            yield f"/proc/self/fd/{file.fileno()}"
-    else:
-        with tempfile.TemporaryDirectory() as directory:
-            (path := Path(directory, "pem")).write_bytes(content)
-            yield str(path)

@@ -15,6 +15,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from raftsched import system
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 
@@ -71,16 +72,7 @@ class PeerConnection:
         self._unsent = bytearray()
         self._received = bytearray()
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # Keepalive probes detect a vanished machine even while the connection is idle.
-        connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for name, value in (
-            ("TCP_KEEPIDLE", LOST_AFTER_S),
-            ("TCP_KEEPINTVL", 1),
-            ("TCP_KEEPCNT", LOST_AFTER_S),
-            ("TCP_USER_TIMEOUT", LOST_AFTER_S * 1_000),
-        ):
-            if (option := getattr(socket, name, None)) is not None:
-                connected.setsockopt(socket.IPPROTO_TCP, option, value)
+        system.detect_lost_peer(connected, LOST_AFTER_S)
 
     def fileno(self) -> int:
         return self._socket.fileno()

@@ -5,13 +5,13 @@ It writes the chunks to a file, verifies the file's hash, and passes the file to
 
 import hashlib
 import logging
-import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from raftsched import system
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Background, FindRoom, Shortage
@@ -170,7 +170,7 @@ def _finish(incoming: Incoming, last: peer_pb2.SnapshotChunk) -> bool:
     incoming.file.write(last.head)
     incoming.hash.update(last.head)
     incoming.file.flush()
-    os.fsync(incoming.file.fileno())
+    system.sync_file(incoming.file.fileno())
     incoming.file.close()
     return bool(incoming.hash.digest() == last.sha256)
 

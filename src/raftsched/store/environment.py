@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import gc
 import logging
-import os
 import shutil
 import threading
 import time
@@ -23,6 +22,7 @@ from typing import Any, Protocol
 
 import lmdb
 
+from raftsched import system
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series
@@ -478,7 +478,7 @@ class Store:
                     self._has_leak = True
                     file.truncate(0)
                 else:
-                    os.fsync(file.fileno())
+                    system.sync_file(file.fileno())
                     return
         with lmdb.Environment(
             str(path),
@@ -503,7 +503,7 @@ class Store:
         staged = self.path / STAGED_NAME
         shutil.move(path, staged)
         with staged.open("rb") as file:
-            os.fsync(file.fileno())
+            system.sync_file(file.fileno())
         with self._gate:
             self._replacing = True
         self._end_reads()

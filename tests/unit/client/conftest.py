@@ -46,10 +46,6 @@ class WorkerClock:
     def monotonic(self) -> float:
         return self.now_s
 
-    def clock_gettime(self, _clock_id: int) -> float:
-        """Stands in for the clock that also counts suspended time. It equals `monotonic`, so no suspend is seen."""
-        return self.now_s
-
     def advance(self) -> bool:
         """Advances the clock by 20 ms and returns True, for use inside a polled condition."""
         self.now_s += 0.02

@@ -19,6 +19,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
+from raftsched import system
 from raftsched.cli.certs import signing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.store.files.durable import make_directory, sync_directory
@@ -160,7 +161,7 @@ def _replace(file: Path, content: bytes, mode: int) -> None:
             os.fchmod(descriptor, mode)
             if file.exists() and os.geteuid() == 0:
                 os.fchown(descriptor, file.stat().st_uid, file.stat().st_gid)
-            os.fsync(descriptor)
+            system.sync_file(descriptor)
         os.replace(new, file)
     finally:
         with suppress(FileNotFoundError):

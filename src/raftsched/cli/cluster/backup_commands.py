@@ -20,6 +20,7 @@ from typing import IO, Any, Literal
 import click
 import grpc
 
+from raftsched import system
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
@@ -128,7 +129,7 @@ def _write_synced(file: Path, pieces: Iterable[bytes]) -> None:
     with file.open("wb") as opened:
         opened.writelines(pieces)
         opened.flush()
-        os.fsync(opened.fileno())
+        system.sync_file(opened.fileno())
 
 
 def _publish(partial: Path, file: Path) -> BackupHeader:

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from raftsched import system
 from raftsched.access_tokens import new_token
 from raftsched.cli.node.initial_tokens import initial_grant
 from raftsched.cli.printing.exit_codes import USAGE, Failure
@@ -199,4 +200,4 @@ def _write(file: Path, text: str, mode: int) -> None:
         os.fchmod(opened.fileno(), mode)
         opened.write(os.fsencode(text))
         opened.flush()
-        os.fsync(opened.fileno())
+        system.sync_file(opened.fileno())

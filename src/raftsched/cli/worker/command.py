@@ -9,6 +9,7 @@ from datetime import timedelta
 
 import click
 
+from raftsched import system
 from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.parsing.input_warnings import exposed_secret
 from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
@@ -16,7 +17,6 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
-from raftsched.cli.worker.shell_process import own_account
 from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.recycling import memory_limit_bytes
@@ -30,6 +30,8 @@ _HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
 _URL_VARIABLE = "RAFTSCHED_HANDLER_URL"
 _SECRET_IN_URL = re.compile(r"//[^/]*@|\?")
 _SECRET_HEADER = re.compile(r"^[^:]*(auth|cookie|key|secret|token)", re.IGNORECASE)
+# This excludes paths, such as ./mail or .\mail.
+_MODULE_NAME = re.compile(r"[^./\\][^/\\]*")
 _HTTP_TIMEOUT_MS = 600_000
 
 
@@ -172,6 +174,8 @@ def worker(
             raise Failure("--max-jobs-per-process and --max-memory go with MODULE:APP", exit_code=USAGE)
         if register_schedules and (reload or not application):
             raise Failure("--register-schedules goes with MODULE:APP, and without --reload", exit_code=USAGE)
+        if shell and system.IS_WINDOWS:
+            raise Failure(f"--shell {system.NEEDS_POSIX}", exit_code=USAGE)
         if stuck_after_ms == 0:
             raise Failure("--stuck-after must be longer than 0s", exit_code=USAGE)
         connection = chosen_connection(nodes)
@@ -227,7 +231,7 @@ def _if_given(option: str, value: str) -> str | None:
 
 def _module_and_attribute(application: str) -> tuple[str, str]:
     module_name, colon, attribute = application.partition(":")
-    if not colon or not module_name or not attribute:
+    if not colon or not attribute or not _MODULE_NAME.fullmatch(module_name) or ":" in attribute:
         raise Failure(f"{application!r} is not MODULE:APP, such as mail:app", exit_code=USAGE)
     return module_name, attribute
 
@@ -288,7 +292,7 @@ def _warn_about_secrets(url: str, headers: tuple[str, ...]) -> None:
 
 
 def _warn(app: Worker) -> None:
-    account = own_account()
+    account = system.own_account()
     click.echo(
         f"it runs ANY shell command that a job of queue {', '.join(app.queues)} carries, as user {account.name}"
         + (

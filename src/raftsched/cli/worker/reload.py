@@ -7,7 +7,6 @@ import contextlib
 import importlib.util
 import os
 import signal
-import subprocess
 import sys
 import threading
 from collections.abc import Iterable, Sequence
@@ -15,6 +14,7 @@ from types import FrameType
 
 import click
 
+from raftsched import system
 from raftsched.installation import needing_extra
 
 # Changes are debounced for this long, since saving in an editor or a git checkout writes several times.
@@ -31,7 +31,9 @@ def own_command_without(option: str) -> list[str]:
 def run_reloading(command: Sequence[str]) -> int:
     """Runs `command` and restarts it on changes, until a signal arrives. Returns the exit code for this process.
 
-    The signal is forwarded as SIGTERM. If the child exits by itself, it is started again at the next change.
+    The signal is forwarded as SIGTERM, or on Windows as Ctrl-Break.
+
+    If the child exits by itself, it is started again at the next change.
     """
     # Imported here so that other commands start faster.
     with needing_extra("--reload", "reload"):
@@ -44,7 +46,7 @@ def run_reloading(command: Sequence[str]) -> int:
         stop.set()
         child.terminate()
 
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in (*system.STOP_SIGNALS, *system.HANGUP_SIGNALS):
         signal.signal(number, forward_signal)
     changes = watch(
         os.getcwd(), watch_filter=PythonFilter(), debounce=_DEBOUNCE_MS, stop_event=stop, ignore_permission_denied=True
@@ -67,19 +69,19 @@ def run_reloading(command: Sequence[str]) -> int:
 class _Child:
     """The worker process.
 
-    It runs in its own session, so that Ctrl-C reaches it only once, forwarded by the parent.
+    It runs in its own process group, so that Ctrl-C reaches it only once, forwarded by the parent.
     """
 
     def __init__(self, command: Sequence[str]) -> None:
         self.was_signalled = False
         self._has_failed = False
-        self._process = subprocess.Popen(command, start_new_session=True)
+        self._process = system.start_in_own_group(command)
         self._waiter = threading.Thread(target=self._wait, daemon=True)
         self._waiter.start()
 
     def terminate(self) -> None:
         self.was_signalled = True
-        self._process.terminate()
+        system.ask_to_stop(self._process)
 
     def end(self) -> None:
         """Stops the process: SIGTERM to drain it, a second SIGTERM to abandon running handlers, and finally SIGKILL."""
@@ -92,9 +94,10 @@ class _Child:
 
         Returns 0 if the process exited before `terminate` was called, since `_wait` has reported that exit already.
         """
-        self._waiter.join()
+        while self._waiter.is_alive():
+            self._waiter.join(system.LONGEST_WAIT_S)
         code = self._process.returncode
-        return 0 if self._has_failed or code == -signal.SIGTERM else 1 if code < 0 else code
+        return 0 if self._has_failed or code == system.STOPPED_CODE else 1 if code < 0 else code
 
     def _wait(self) -> None:
         code = self._process.wait()

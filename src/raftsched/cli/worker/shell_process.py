@@ -7,15 +7,15 @@ import asyncio
 import contextlib
 import logging
 import os
-import pwd
 import signal
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO, Self
 
-from raftsched import masking
+from raftsched import masking, system
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
+from raftsched.system import Account
 
 log = logging.getLogger("raftsched.cli.shell_command")
 
@@ -38,16 +38,6 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 class UserRefused(Exception):
     """The requested user does not exist, or this process is not allowed to switch to it."""
-
-
-@dataclass(frozen=True)
-class Account:
-    """A user of this machine."""
-
-    name: str
-    uid: int
-    gid: int
-    home: str
 
 
 @dataclass(frozen=True)
@@ -90,21 +80,12 @@ class CommandResult:
         return f"{text}, {cut}:\n{output}"
 
 
-def own_account() -> Account:
-    """Returns the account that this process runs as."""
-    uid = os.geteuid()
-    try:
-        return _account(pwd.getpwuid(uid))
-    except KeyError:
-        return Account(str(uid), uid, os.getegid(), os.environ.get("HOME", "/"))
-
-
 def account_for(user: str | None) -> Account:
     """Returns the account of `user`, or this process's own account for None.
 
     Raises UserRefused if the user is unknown, or if it is another user and this process is not root.
     """
-    own = own_account()
+    own = system.own_account()
     if user is None or user == own.name:
         return own
     if own.uid != 0:
@@ -112,19 +93,14 @@ def account_for(user: str | None) -> Account:
             f"the job is for user {user}, but this shell worker runs as {own.name}; "
             f"run a worker as {user} or as root, on a queue of its own"
         )
-    try:
-        return _account(pwd.getpwnam(user))
-    except KeyError:
-        raise UserRefused(f"there is no user {user} on this machine") from None
+    if (account := system.find_account(user)) is None:
+        raise UserRefused(f"there is no user {user} on this machine")
+    return account
 
 
 def is_known_user(name: str) -> bool:
     """Whether this machine has a user of that name."""
-    try:
-        pwd.getpwnam(name)
-    except KeyError:
-        return False
-    return True
+    return system.find_account(name) is not None
 
 
 async def run_command(
@@ -147,7 +123,6 @@ async def run_command(
     home = variables["HOME"]
     has_home = await asyncio.to_thread(os.path.isdir, home)
     place = contextlib.nullcontext(home) if has_home else _empty_directory(account)
-    switch = account.uid != os.geteuid()
     with place as directory, _Output(on_output) as output, _input_file(stdin) as given:
         start = asyncio.create_subprocess_exec(
             variables["SHELL"],
@@ -159,9 +134,7 @@ async def run_command(
             env=variables,
             cwd=directory,
             start_new_session=True,
-            user=account.uid if switch else None,
-            group=account.gid if switch else None,
-            extra_groups=os.getgrouplist(account.name, account.gid) if switch else None,
+            **system.switch_to(account),
         )
         starting = asyncio.create_task(start)
         try:
@@ -242,7 +215,7 @@ def _empty_directory(account: Account) -> Iterator[str]:
     """
     directory = tempfile.mkdtemp(prefix="raftsched-shell-")
     try:
-        os.chown(directory, account.uid, -1)
+        system.give_to(account, directory)
         yield directory
     finally:
         try:
@@ -257,37 +230,27 @@ def _empty_directory(account: Account) -> Iterator[str]:
 async def _stop_group(process: asyncio.subprocess.Process) -> None:
     # The process group's id is the shell's pid. It stays valid after the shell has exited, as long as any member lives.
     try:
-        with contextlib.suppress(ProcessLookupError, TimeoutError):
-            os.killpg(process.pid, signal.SIGTERM)
+        with contextlib.suppress(TimeoutError):
+            system.signal_group(process.pid, signal.SIGTERM)
             # The shell dies at once, but its children may need time to clean up.
             await asyncio.wait_for(_group_ended(process), STOP_GRACE_S)
     finally:
         # SIGKILL is also sent if this task is cancelled a second time, during the grace period. That happens when the
         # worker stops, and the command must not outlive it.
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
+        system.kill_group(process.pid)
     await process.wait()
 
 
 async def _group_ended(process: asyncio.subprocess.Process) -> None:
-    """Polls until the process group is empty, and then raises ProcessLookupError."""
+    """Polls until the process group is empty."""
     while True:
-        if process.returncode is not None:
-            _reap(process.pid)
-        os.killpg(process.pid, 0)
-        await asyncio.sleep(_POLL_S)
-
-
-def _reap(group: int) -> None:
-    # In a container, the worker may be PID 1 and inherit the shell's orphans. Their zombies keep the group alive until
-    # they are reaped.
-    with contextlib.suppress(ChildProcessError):
-        while os.waitid(os.P_PGID, group, os.WEXITED | os.WNOHANG):
+        # In a container, the worker may be PID 1 and inherit the shell's orphans. Their zombies keep the group alive
+        # until they are reaped.
+        while process.returncode is not None and system.reap(-process.pid):
             pass
-
-
-def _account(entry: pwd.struct_passwd) -> Account:
-    return Account(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
+        if not system.signal_group(process.pid, 0):
+            return
+        await asyncio.sleep(_POLL_S)
 
 
 def _signal_name(number: int) -> str:

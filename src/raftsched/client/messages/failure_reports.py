@@ -3,11 +3,13 @@
 A report has the error text with a shortened traceback, in at most 4 KiB, and the fields that control the retry.
 """
 
+import os
 import re
 import traceback
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from functools import lru_cache
+from pathlib import Path
 from types import CodeType, TracebackType
 from typing import NamedTuple
 
@@ -29,8 +31,8 @@ _APPLICATION_FRAMES = 5
 _FRAME_BYTES = 600
 # The bytes reserved for the exception's type and message. A longer message is truncated to make space for the frames.
 _MIN_HEADING_BYTES = 1024
-_LIBRARY_DIRECTORY = re.compile(r".*/(?:site|dist)-packages/[^/]+")
-_STANDARD_LIBRARY = (traceback.__file__.rpartition("/")[0] + "/", "<frozen ")
+_LIBRARY_DIRECTORY = re.compile(r".*[/\\](?:site|dist)-packages[/\\][^/\\]+")
+_STANDARD_LIBRARY = (os.path.join(os.path.dirname(traceback.__file__), ""), "<frozen ")
 _MAX_CAUSES = 3
 # Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.
 REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
@@ -38,7 +40,7 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
 # The SDK directories whose frames are omitted from tracebacks.
-_OWN_DIRECTORIES = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
+_OWN_DIRECTORIES = tuple(os.path.join(Path(__file__).parents[2], name, "") for name in ("client", "testing"))
 # For these classes, Python's formatting adds more than the message, such as a source line or a suggestion.
 _SPECIALLY_FORMATTED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_CACHED = 1_000

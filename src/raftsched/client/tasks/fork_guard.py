@@ -5,12 +5,13 @@ core also initializes many values on first use, each under a lock, and releases 
 needs depends on its arguments, so no warm-up can cover them all.
 """
 
-import os
 import time
 from collections.abc import Callable
 from functools import wraps
 from threading import get_ident
 from typing import ParamSpec, TypeVar
+
+from raftsched import system
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -64,6 +65,6 @@ def _in_child() -> None:
     _guarded.intersection_update({get_ident()})
 
 
-os.register_at_fork(
+system.register_at_fork(
     before=_before_fork, after_in_parent=lambda: _forking.discard(get_ident()), after_in_child=_in_child
 )

@@ -8,7 +8,6 @@ single step. Code that `run` may execute must therefore wait only through this m
 import asyncio
 import contextlib
 import math
-import select
 import threading
 import time
 import traceback
@@ -17,12 +16,14 @@ from contextvars import ContextVar
 from types import BuiltinFunctionType
 from typing import Any, TypeVar
 
+from raftsched import system
+
 T = TypeVar("T")
 
 # Inside `run`, the earliest deadline of the enclosing `timeout` blocks, or infinity. None on an event loop.
 _deadline_s: ContextVar[float | None] = ContextVar("raftsched_blocking_deadline_s", default=None)
-# poll(2) takes its timeout as a C int of milliseconds.
-_LONGEST_WAIT_S = 3_600.0
+# A timer cannot be infinite.
+_LONGEST_TIMER_S = 3_600.0
 _LOCK_POLL_S = 0.01
 # The packages whose code raises the client's own timeouts and network errors.
 _OWN_PACKAGES = ("raftsched", "asyncio", "socket", "ssl", "gevent", "eventlet")
@@ -36,9 +37,8 @@ class _Interrupted(BaseException):
     """Carries the application's exception from a wait to `run`, past the client's own handling of errors."""
 
 
-def now_s() -> float:
-    """Returns the monotonic time. Unlike `time.monotonic`, it keeps running while a test freezes the time."""
-    return time.clock_gettime(time.CLOCK_MONOTONIC)
+# Returns the monotonic time. Unlike `time.monotonic`, it keeps running while a test freezes the time.
+now_s = system.unfrozen_s
 
 
 def is_active() -> bool:
@@ -94,7 +94,7 @@ def reraise_if_from_application(error: OSError) -> None:
 
 def acquire(lock: threading.Lock, timeout_s: float) -> None:
     """Inside `run`, tries to acquire the lock for up to `timeout_s`. It may also return early."""
-    timeout_s = min(timeout_s, _LONGEST_WAIT_S, _time_left_s(_deadline_s.get() or math.inf))
+    timeout_s = min(timeout_s, system.LONGEST_WAIT_S, _time_left_s(_deadline_s.get() or math.inf))
     with interruptible(Exception):
         if type(lock).__module__ == "_thread" and not isinstance(time.sleep, BuiltinFunctionType):
             # After `monkey.patch_all(thread=False)`, a lock would also block the greenlet that is to release it.
@@ -123,20 +123,18 @@ async def sleep(duration_s: float) -> None:
 
 async def until_ready(descriptor: int, timeout_s: float, *, to_write: bool = False) -> None:
     """Waits until the socket can be read or written, or `timeout_s` has passed. It may also return early."""
-    timeout_s = min(timeout_s, _LONGEST_WAIT_S)
     if (deadline_s := _deadline_s.get()) is not None:
         with interruptible(Exception):
-            _poll(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
+            system.wait_for_socket(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
         return
-    loop, ready = asyncio.get_running_loop(), asyncio.Event()
-    add, remove = (loop.add_writer, loop.remove_writer) if to_write else (loop.add_reader, loop.remove_reader)
-    add(descriptor, ready.set)
-    timer = loop.call_later(timeout_s, ready.set)
+    ready = asyncio.Event()
+    end_watch = system.watch_socket(descriptor, to_write, ready.set)
+    timer = asyncio.get_running_loop().call_later(min(timeout_s, _LONGEST_TIMER_S), ready.set)
     try:
         await ready.wait()
     finally:
         timer.cancel()
-        remove(descriptor)
+        end_watch()
 
 
 @contextlib.asynccontextmanager
@@ -162,14 +160,3 @@ def _time_left_s(deadline_s: float) -> float:
     if (left_s := deadline_s - now_s()) <= 0:
         raise _Expired
     return left_s
-
-
-def _poll(descriptor: int, timeout_s: float, to_write: bool) -> None:
-    # The functions are looked up at each call, because gevent and eventlet replace them with ones that let other
-    # greenlets run. eventlet removes `poll`. It is preferred because `select` fails for descriptors above 1,023.
-    if hasattr(select, "poll"):
-        poll = select.poll()
-        poll.register(descriptor, select.POLLOUT if to_write else select.POLLIN)
-        poll.poll(math.ceil(timeout_s * 1000))
-    else:
-        select.select([] if to_write else [descriptor], [descriptor] if to_write else [], [], timeout_s)

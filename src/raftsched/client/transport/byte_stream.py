@@ -12,6 +12,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any
 
+from raftsched import system
 from raftsched.client.transport import blocking
 
 _READ_BYTES = 65_536
@@ -31,11 +32,13 @@ class ByteStream:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     async def connect(self, address: Any, deadline_s: float) -> None:
-        # The first `connect_ex` starts to connect, and each further one reports the state of that attempt.
-        while (code := self._socket.connect_ex(address)) in (errno.EINPROGRESS, errno.EALREADY, errno.EWOULDBLOCK):
+        code = self._socket.connect_ex(address)
+        while code in system.STILL_CONNECTING:
             await self._wait(deadline_s, to_write=True)
+            # A further `connect_ex` reports the state of the attempt. After a failure, Windows would begin a new one.
+            code = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or self._socket.connect_ex(address)
         if code not in (0, errno.EISCONN):
-            raise OSError(code, os.strerror(code))
+            raise system.socket_error(code)
 
     async def handshake(self, deadline_s: float) -> None:
         """Must follow `connect`. An unencrypted connection has nothing to negotiate."""
@@ -45,7 +48,7 @@ class ByteStream:
         while left:
             self._check_process()
             try:
-                left = left[self._socket.send(left, getattr(socket, "MSG_NOSIGNAL", 0)) :]
+                left = left[self._socket.send(left, system.SEND_FLAGS) :]
             except BlockingIOError:
                 await self._wait(deadline_s, to_write=True)
 

@@ -2,10 +2,10 @@
 
 import getpass
 import os
-import pwd  # noqa: F401 Otherwise the first getuser imports it, perhaps while another thread forks.
 import socket
 from urllib.parse import quote
 
+from raftsched import system
 from raftsched.client.errors import InvalidField
 
 CALLER_KEY = "raftsched-caller"
@@ -28,4 +28,4 @@ def _user() -> str:
         return getpass.getuser()
     except (KeyError, OSError, ImportError):
         # Containers often run under a uid without a user name, and getpass cannot import modules while Python exits.
-        return str(os.getuid())
+        return system.user_id()

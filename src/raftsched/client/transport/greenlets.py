@@ -1,11 +1,12 @@
 """Lets gRPC and an asyncio event loop run under gevent's monkey patching. This module never imports gevent itself."""
 
 import asyncio
-import selectors
 import sys
 import threading
 from collections.abc import Callable
 from typing import Any
+
+from raftsched import system
 
 _CYGRPC = "grpc._cython.cygrpc"
 
@@ -71,11 +72,7 @@ def give_grpc_a_native_thread() -> None:
 
 def native_event_loop() -> asyncio.AbstractEventLoop:
     """Returns an event loop for a NativeThread. gevent's selector would belong to the thread that creates the loop."""
-
-    class NativeSelector(selectors.PollSelector):
-        _selector_cls = _original("select", "poll")
-
-    return asyncio.SelectorEventLoop(NativeSelector())
+    return asyncio.SelectorEventLoop(system.selector_from(lambda name: _original("select", name)))
 
 
 class GreenletEvent:

@@ -12,6 +12,7 @@ import time
 import weakref
 from typing import TYPE_CHECKING
 
+from raftsched import system
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
 from raftsched.client.transport import greenlets
 
@@ -58,21 +59,13 @@ def _wait_for_grpc_threads() -> None:
 
 
 def _grpc_has_threads() -> bool:
-    try:
-        threads = os.listdir("/proc/self/task")
-    except OSError:
-        # Only Linux lists threads in /proc.
-        return False
-    try:
-        return any(_name_of(thread) in _GRPC_THREADS for thread in threads)
-    except (FileNotFoundError, ProcessLookupError):
-        # A thread exited during the scan, and may have started another one first, so scan again.
-        return _grpc_has_threads()
-
-
-def _name_of(thread: str) -> bytes:
-    with open(f"/proc/self/task/{thread}/comm", "rb") as file:
-        return file.read().rstrip()
+    for _, name in system.thread_names():
+        if name is None:
+            # A thread exited during the scan, and may have started another one first, so scan again.
+            return _grpc_has_threads()
+        if name in _GRPC_THREADS:
+            return True
+    return False
 
 
 def _notice_fork() -> None:
@@ -82,7 +75,7 @@ def _notice_fork() -> None:
         _pid = os.getpid()
 
 
-os.register_at_fork(before=_wait_for_grpc_threads, after_in_child=_notice_fork)
+system.register_at_fork(before=_wait_for_grpc_threads, after_in_child=_notice_fork)
 
 
 def check_not_exiting() -> None:

@@ -17,6 +17,7 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from raftsched import system
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_duration, require
@@ -32,7 +33,7 @@ from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
-from raftsched.client.worker.recycling import Recycling, memory_limit_bytes, resident_bytes
+from raftsched.client.worker.recycling import Recycling, memory_limit_bytes
 from raftsched.client.worker.signals import on_signals, surviving_sighup
 from raftsched.client.worker.tasks import cancel_remaining_tasks, run_despite_exits
 from raftsched.client.worker.threads import DaemonExecutor
@@ -327,6 +328,8 @@ class Worker(TaskApp):
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets running handlers finish. A second signal skips that wait.
 
+        On Windows, the signals are Ctrl-C and Ctrl-Break.
+
         SIGHUP reloads the TLS files, unless the program handles that signal itself. Only the main thread receives
         signals: in any other thread, the worker serves until `stop` is called.
 
@@ -385,6 +388,7 @@ class Worker(TaskApp):
         if self._loop is not None:
             raise RuntimeError("this worker is already serving")
         self._check_for_serving()
+        self._handlers.check_system()
         if self._tasks:
             self._handlers.add_process_hook(self._connection_hook())
         self._loop = asyncio.get_running_loop()
@@ -529,7 +533,7 @@ class Worker(TaskApp):
         for name in ("max_jobs_per_process", "max_memory"):
             if getattr(self, name) is not None and not self._handlers.any_in_process:
                 logger.warning("%s has no effect: no task or handler of this worker has process=True", name)
-        if self.max_memory is not None and resident_bytes() is None:
+        if self.max_memory is not None and system.resident_bytes() is None:
             logger.warning("max_memory has no effect on a system without /proc: use max_jobs_per_process")
         if self._handlers.any_keeps_success_output and not self.keep_output:
             logger.warning("keep_success_output has no effect: this worker has keep_output=False")

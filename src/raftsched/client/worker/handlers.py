@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
+from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.body import Body
@@ -162,6 +163,12 @@ class HandlerRegistry:
                     f"handlers in processes need middleware and hooks from the top level of a module: {error}",
                     field="process",
                 ) from None
+
+    def check_system(self) -> None:
+        """Raises InvalidField if this system cannot run every handler. Their tasks can still be sent from it."""
+        if system.IS_WINDOWS and self.any_in_process:
+            names = ", ".join(name for name in self.names if self._handlers[name].mode is Mode.PROCESS)
+            raise InvalidField(f"handlers with process=True ({names}) {system.NEEDS_POSIX}", field="process")
 
     def set_fallback(self, function: Callable[..., Any], *, strict: bool = False) -> None:
         """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""

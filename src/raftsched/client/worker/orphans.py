@@ -6,7 +6,6 @@ as 0. Linux reparents orphans to the main thread, so only that thread's children
 """
 
 import asyncio
-import contextlib
 import gc
 import multiprocessing
 import os
@@ -14,9 +13,9 @@ import subprocess
 import threading
 from typing import Any
 
+from raftsched import system
+
 _CHECK_INTERVAL_S = 0.5
-# __WNOTHREAD in wait(2), which excludes the children of other threads.
-_THIS_THREAD_ONLY = 0x20000000
 
 
 async def reap_orphans() -> None:
@@ -24,9 +23,9 @@ async def reap_orphans() -> None:
     if os.getpid() != 1 or threading.current_thread() is not threading.main_thread():
         return
     while True:
-        zombie = _first_zombie()
+        zombie = system.first_zombie()
         await asyncio.sleep(_CHECK_INTERVAL_S)
-        if zombie is not None and zombie == _first_zombie():
+        if zombie is not None and zombie == system.first_zombie():
             _reap_from(zombie)
 
 
@@ -40,17 +39,8 @@ def _reap_from(unreaped: int) -> None:
         commands[unreaped].poll()
     # Listing the children of multiprocessing also collects the exit codes of those that have ended.
     owned = {*commands, *(child.pid for child in multiprocessing.active_children())}
-    while (zombie := _first_zombie()) is not None and zombie not in owned:
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(zombie, os.WNOHANG)
-
-
-def _first_zombie() -> int | None:
-    try:
-        found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT | _THIS_THREAD_ONLY)
-    except ChildProcessError:
-        return None
-    return None if found is None else found.si_pid
+    while (zombie := system.first_zombie()) is not None and zombie not in owned:
+        system.reap(zombie)
 
 
 def _running_popens() -> dict[int, "subprocess.Popen[Any]"]:

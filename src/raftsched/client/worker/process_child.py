@@ -9,7 +9,6 @@ import logging
 import multiprocessing
 import multiprocessing.connection
 import os
-import signal
 import threading
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
@@ -17,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
+from raftsched import system
 from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
 from raftsched.client.draining import Draining
@@ -29,7 +29,6 @@ from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
 from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
-from raftsched.client.worker.recycling import resident_bytes
 from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.client.worker.stacks import Raised, chain_of
 from raftsched.v1 import worker_pb2
@@ -210,7 +209,7 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
     `drain_pipe` becomes readable when the worker begins to drain.
     """
     # A process group lets the worker kill the handler together with its subprocesses.
-    os.setsid()
+    system.start_own_group()
     # multiprocessing forbids a daemon process to start children, and a handler may want a process pool.
     multiprocessing.current_process().daemon = False
     ignore_stop_signals()
@@ -238,7 +237,7 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
             forwarder.apply_settings(message.loggers)
             pipe.begin()
             outcome = _outcome(message, pipe, draining)
-            pipe.end(replace(outcome, memory_bytes=resident_bytes()) if measures_memory else outcome)
+            pipe.end(replace(outcome, memory_bytes=system.resident_bytes()) if measures_memory else outcome)
 
 
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
@@ -295,4 +294,4 @@ def _watch_parent(drain_pipe: Connection, draining: Draining) -> None:
         multiprocessing.connection.wait([parent.sentinel, drain_pipe])
         draining.set()
         multiprocessing.connection.wait([parent.sentinel])
-        os.killpg(0, signal.SIGKILL)
+        system.kill_group(0)

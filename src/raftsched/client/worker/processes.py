@@ -8,17 +8,16 @@ import contextlib
 import math
 import multiprocessing
 import multiprocessing.connection
-import os
 import signal
 import threading
 import time
 from collections.abc import Callable
 from functools import cached_property
 from multiprocessing import resource_tracker
-from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
+from raftsched import system
 from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, Report, ReportedFailure
@@ -94,7 +93,7 @@ class HandlerProcesses:
         self._busy: dict[Context, _Child] = {}
 
     @cached_property
-    def _drain_pipe(self) -> tuple[Connection, Connection]:
+    def _drain_pipe(self) -> "tuple[system.PipeEnd, system.PipeEnd]":
         """The reading and writing ends of a pipe that all processes watch.
 
         No process reads from it, so after one write it stays readable for all of them.
@@ -113,6 +112,9 @@ class HandlerProcesses:
 
     async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
         """Runs the handler, and returns its encoded result. Raises TracedFailure or HandlerProcessEnded."""
+        if system.IS_WINDOWS:
+            # The worker refuses to start with such a handler, so this one was registered later.
+            raise PlainFailure(f"a handler with process=True {system.NEEDS_POSIX}")
         child = self._idle_child() or _Child(
             self._drain_pipe[0], measures_memory=bool(self._recycling.max_memory_bytes)
         )
@@ -168,7 +170,7 @@ class _Child:
     Invariant: `_killed` is never cleared. A process that starts after `kill` is killed immediately.
     """
 
-    def __init__(self, drain_pipe: Connection, *, measures_memory: bool) -> None:
+    def __init__(self, drain_pipe: "system.PipeEnd", *, measures_memory: bool) -> None:
         # The number of attempts that have ended in this process. The pool counts them.
         self.jobs = 0
         self._serve_arguments = (drain_pipe, measures_memory)
@@ -176,7 +178,7 @@ class _Child:
         self._killed = False
         # The process and the worker's end of its pipe; None until the first `call`, which sets both under `_lock`.
         self._process: BaseProcess | None = None
-        self._connection: Connection | None = None
+        self._connection: system.PipeEnd | None = None
         # The names of the handlers that this process has run. A handler's first call also sends the worker's logger
         # settings, because importing its module may reconfigure logging.
         self._handlers_run: set[str] = set()
@@ -216,7 +218,7 @@ class _Child:
             self._handlers_run.add(context.handler)
         return message
 
-    def _prepare(self, connection: Connection, needed: dict[str, Prepare], until_s: float) -> Outcome | None:
+    def _prepare(self, connection: "system.PipeEnd", needed: dict[str, Prepare], until_s: float) -> Outcome | None:
         """Has the process prepare what it lacks of `needed`, and waits for that until `until_s` at most.
 
         Returns the outcome of a needed preparation that has failed.
@@ -246,7 +248,7 @@ class _Child:
         """Whether an attempt has left the process while it was running its hooks or importing a handler."""
         return self._preparing is not None and not self._killed
 
-    def _receive(self, connection: Connection) -> Logged | Noted | CallRequest | Outcome:
+    def _receive(self, connection: "system.PipeEnd") -> Logged | Noted | CallRequest | Outcome:
         """Blocks until the next message arrives. Raises EOFError if the process has exited."""
         process = self._process
         if process is not None:
@@ -280,7 +282,7 @@ class _Child:
             _kill_group(self._process)
             self._process.join()
 
-    def _start(self) -> Connection:
+    def _start(self) -> "system.PipeEnd":
         with self._lock:
             if self._connection is None:
                 parent_end, child_end = _spawn.Pipe()
@@ -321,10 +323,8 @@ class _Child:
 
 def _kill_group(process: BaseProcess) -> None:
     if process.pid is not None:
-        # The lookup fails for a process that is still starting, which has no group and no children yet. Permission is
-        # denied if the process has exited and the group's remaining members belong to another user.
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
+        # A process that is still starting has no group and no children yet.
+        system.kill_group(process.pid)
     process.kill()
 
 

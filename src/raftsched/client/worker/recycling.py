@@ -5,8 +5,6 @@ process that exited by its own decision could race with either message, and fail
 """
 
 import logging
-import mmap
-from pathlib import Path
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.sizes import parse_size
@@ -29,17 +27,6 @@ def memory_limit_bytes(limit: int | str | None) -> int | None:
         advice = "write it with a unit, such as '512MiB'"
         raise InvalidField(f"{limit!r} is not a size of at least 16MiB: {advice}", field="max_memory")
     return size_bytes
-
-
-def resident_bytes() -> int | None:
-    """Returns this process's current resident memory; None if the system has no /proc.
-
-    The peak that `getrusage` reports would not do: it includes freed memory, and a child inherits its parent's peak.
-    """
-    try:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
-    except OSError:
-        return None
 
 
 class Recycling:

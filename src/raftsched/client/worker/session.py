@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from raftsched import system
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.ack_buffer import AckBuffer, ChooseRoute, ResultCounts, Route
@@ -46,9 +47,6 @@ _STOP_REASONS = {
     worker_pb2.CANCEL_REASON_REPLACED: StopReason.REPLACED,
 }
 
-# A clock that keeps running during a suspend; see clock_gettime(2). macOS has no CLOCK_BOOTTIME, but its
-# CLOCK_MONOTONIC includes suspends, unlike `time.monotonic` there.
-_CLOCK_WITH_SUSPEND = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 # Smaller differences are noise from reading two clocks one after the other.
 _MIN_SUSPEND_S = 0.01
 
@@ -367,13 +365,6 @@ class Session:
             self._leases.resolve(block, len(indexes))
 
 
-def _total_suspended_s() -> float:
-    # The result is how long this machine has been suspended: the first clock keeps running during a suspend, and
-    # `time.monotonic` does not. `time.monotonic` is read second, so that a delay between reading the two clocks lowers
-    # the result. In the other order a delay would raise it, and look like a suspend.
-    return time.clock_gettime(_CLOCK_WITH_SUSPEND) - time.monotonic()
-
-
 class _SuspendMeter:
     """Measures how long the machine was suspended, for example while a laptop slept, and reports each suspend once.
 
@@ -385,11 +376,11 @@ class _SuspendMeter:
         # The total suspended time that is already accounted for. A measurement comes out too small if this thread is
         # delayed during it, and the next correct one would then look like a suspend. So the larger of two measurements
         # is used.
-        self._reported_s = max(_total_suspended_s(), _total_suspended_s())
+        self._reported_s = max(system.total_suspended_s(), system.total_suspended_s())
 
     def suspended_s(self) -> float:
         """Returns the seconds for which the machine was suspended since the last call."""
-        suspended_s = _total_suspended_s() - self._reported_s
+        suspended_s = system.total_suspended_s() - self._reported_s
         if suspended_s < _MIN_SUSPEND_S:
             return 0.0
         self._reported_s += suspended_s

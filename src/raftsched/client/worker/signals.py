@@ -5,53 +5,55 @@ the worker's event loop. If a job's handler then called `multiprocessing.Pool.te
 processes would stop the worker instead, and leave those processes running.
 """
 
-import asyncio
 import contextlib
-import os
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-_ALL_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
+from raftsched import system
+
+_ALL_SIGNALS = (*system.STOP_SIGNALS, *system.HANGUP_SIGNALS)
 
 # The previous signal handlers by signal number, for as long as they are replaced.
 _replaced: dict[int, Any] = {}
-# Its attribute `mask` holds the forking thread's signal mask from before the fork.
+# Its attribute `restore_mask` restores the forking thread's signal mask from before the fork.
 _forking = threading.local()
 
 
 @contextlib.contextmanager
 def on_signals(stop: Callable[[], None], reload: Callable[[], None]) -> Iterator[None]:
     """Calls `stop` or `reload` on the event loop for each signal. Raises RuntimeError outside the main thread."""
-    loop = asyncio.get_running_loop()
-    actions = {number: stop if number in STOP_SIGNALS else reload for number in _signals_to_take()}
-    for number, action in actions.items():
+    removers = []
+    for number in _signals_to_take():
         before = signal.getsignal(number)
-        loop.add_signal_handler(number, action)
+        removers.append(system.handle_signal(number, stop if number in system.STOP_SIGNALS else reload))
         _replaced.setdefault(number, before)
     try:
         yield
     finally:
-        for number in actions:
-            loop.remove_signal_handler(number)
+        for remove in removers:
+            remove()
         _restore_handlers()
 
 
 @contextlib.contextmanager
 def surviving_sighup() -> Iterator[None]:
     """Keeps SIGHUP from killing the process while the worker starts or stops, when `on_signals` is not active."""
-    is_taken = (
-        threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
-    )
-    if is_taken:
-        signal.signal(signal.SIGHUP, _do_nothing)
+    is_main = threading.current_thread() is threading.main_thread()
+    taken = [number for number in system.HANGUP_SIGNALS if is_main and signal.getsignal(number) == signal.SIG_DFL]
+    for number in taken:
+        signal.signal(number, _do_nothing)
     try:
         yield
     finally:
-        if is_taken and signal.getsignal(signal.SIGHUP) is _do_nothing:
-            signal.signal(signal.SIGHUP, signal.SIG_DFL)
+        _stop_surviving(taken)
+
+
+def _stop_surviving(numbers: Iterable[int]) -> None:
+    for number in numbers:
+        if signal.getsignal(number) is _do_nothing:
+            signal.signal(number, signal.SIG_DFL)
 
 
 @contextlib.contextmanager
@@ -61,11 +63,11 @@ def stop_signals_blocked() -> Iterator[None]:
     A process that is started in the `with` block inherits the mask, and so survives these signals until it calls
     `ignore_stop_signals`.
     """
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
+    restore_mask = system.block_signals(_ALL_SIGNALS)
     try:
         yield
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        restore_mask()
 
 
 def ignore_stop_signals() -> None:
@@ -73,7 +75,7 @@ def ignore_stop_signals() -> None:
     for number in _signals_to_take():
         # SIG_IGN is not used because a handler's subprocesses would inherit it, and could not be terminated.
         _replaced[number] = signal.signal(number, _do_nothing)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _ALL_SIGNALS)
+    system.unblock_signals(_ALL_SIGNALS)
 
 
 def _do_nothing(_number: int, _frame: object) -> None:
@@ -82,7 +84,8 @@ def _do_nothing(_number: int, _frame: object) -> None:
 
 def _signals_to_take() -> tuple[signal.Signals, ...]:
     """Returns the signals to handle. SIGHUP is excluded if the application handles it, or nohup has it ignored."""
-    return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) in (signal.SIG_DFL, _do_nothing) else STOP_SIGNALS
+    free = (number for number in system.HANGUP_SIGNALS if signal.getsignal(number) in (signal.SIG_DFL, _do_nothing))
+    return (*system.STOP_SIGNALS, *free)
 
 
 def _restore_handlers() -> None:
@@ -95,21 +98,20 @@ def _restore_handlers() -> None:
 def _before_fork() -> None:
     # Block the stop signals and SIGHUP during the fork. One that is sent to the new child then waits until the child
     # has restored the original signal handlers, instead of being ignored.
-    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS) if _replaced else None
+    _forking.restore_mask = system.block_signals(_ALL_SIGNALS) if _replaced else None
 
 
 def _restore_mask() -> None:
-    if (mask := getattr(_forking, "mask", None)) is not None:
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    if (restore_mask := getattr(_forking, "restore_mask", None)) is not None:
+        restore_mask()
 
 
 def _in_fork() -> None:
     if _replaced:
         signal.set_wakeup_fd(-1)
         _restore_handlers()
-        if signal.getsignal(signal.SIGHUP) is _do_nothing:
-            signal.signal(signal.SIGHUP, signal.SIG_DFL)
+        _stop_surviving(system.HANGUP_SIGNALS)
     _restore_mask()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_restore_mask, after_in_child=_in_fork)
+system.register_at_fork(before=_before_fork, after_in_parent=_restore_mask, after_in_child=_in_fork)

@@ -1,11 +1,10 @@
-"""Reserves disk space for a file, and returns an LMDB file's free pages to the file system, both with fallocate(2).
+"""Reserves disk space for a file, and returns an LMDB file's free pages to the file system.
 
 LMDB never shrinks its file, and a compacted copy needs space that a full disk lacks. Punching holes into the file frees
 space without needing any. LMDB does not read a free page, so a hole is safe wherever LMDB itself may overwrite the
 page.
 """
 
-import ctypes
 import errno
 import os
 import time
@@ -14,15 +13,14 @@ from pathlib import Path
 
 import lmdb
 
+from raftsched import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.pages import ROOT_PAGES, UNREADABLE, Pages
 
-_KEEP_SIZE, _PUNCH_HOLE = 1, 2
 # The unit of st_blocks.
 _BLOCK_BYTES = 512
 # The longest hole that one system call makes.
 _RANGE_PAGES = 1_024
-_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def allocated_bytes(path: Path) -> int:
@@ -40,7 +38,7 @@ def allocate(path: Path, size: int) -> None:
     """
     try:
         with path.open("wb") as file:
-            _fallocate(file.fileno(), 0, 0, size)
+            system.allocate(file.fileno(), size)
     except OSError:
         path.unlink(missing_ok=True)
         raise
@@ -70,7 +68,7 @@ def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, with
                 # The time limit starts at the first new hole. Otherwise every call could spend all its time on skipping
                 # the holes of earlier calls.
                 end_s = end_s or time.monotonic() + within_s
-                _fallocate(file.fileno(), _PUNCH_HOLE | _KEEP_SIZE, offset, size)
+                system.punch_hole(file.fileno(), offset, size)
                 gained = before - allocated_bytes(data)
                 if gained >= wanted_bytes or time.monotonic() >= end_s:
                     break
@@ -109,12 +107,3 @@ def _has_data(descriptor: int, offset: int, size: int) -> bool:
         if error.errno != errno.ENXIO:
             raise
         return False
-
-
-def _fallocate(descriptor: int, mode: int, offset: int, size: int) -> None:
-    # os.posix_fallocate cannot punch holes, and falls back to writing every block if the file system lacks the call.
-    if not hasattr(_LIBC, "fallocate"):
-        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
-    if _LIBC.fallocate(descriptor, mode, ctypes.c_int64(offset), ctypes.c_int64(size)):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))

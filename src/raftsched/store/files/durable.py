@@ -6,12 +6,14 @@ Until a directory is synced, a power loss may undo the creation, renaming or rem
 import os
 from pathlib import Path
 
+from raftsched import system
+
 
 def sync_directory(directory: Path) -> None:
     """Makes the creations, renames and removals in this directory survive a power loss. Raises OSError."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        system.sync_file(descriptor)
     finally:
         os.close(descriptor)
 
@@ -31,6 +33,6 @@ def write_file(file: Path, text: str) -> None:
     with new.open("w", encoding="utf-8") as opened:
         opened.write(text)
         opened.flush()
-        os.fsync(opened.fileno())
+        system.sync_file(opened.fileno())
     new.rename(file)
     sync_directory(file.parent)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from raftsched import system
 from raftsched.store.id_ranges import ranges_in
 
 ROOT_PAGES = 2
@@ -109,7 +110,7 @@ class Pages:
         """
         offset = root.slot * self.page_bytes + _ROOT.size - _ROOT_END.size
         os.pwrite(self._descriptor, _ROOT_END.pack(last_page, commit), offset)
-        os.fsync(self._descriptor)
+        system.sync_file(self._descriptor)
 
     def top_of(self, table: bytes) -> tuple[int, int]:
         """Returns the depth of a table's B-tree, and the number of its top page. Both are 0 if it is empty."""
@@ -123,7 +124,7 @@ class Pages:
         for first, count in ranges_in(numbers):
             end = (first + count) * self.page_bytes
             for start in range(first * self.page_bytes, end, ADVICE_BYTES):
-                os.posix_fadvise(self._descriptor, start, min(ADVICE_BYTES, end - start), os.POSIX_FADV_WILLNEED)
+                system.prefetch(self._descriptor, start, min(ADVICE_BYTES, end - start))
 
     def tree_page(self, number: int, kind: int) -> tuple[bytes, memoryview]:
         """Returns a page that must be of this kind, and the offsets of its rows."""

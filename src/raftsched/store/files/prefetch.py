@@ -4,8 +4,6 @@ Without readahead (readahead.py), each lookup in an uncached page waits for a re
 for the jobs of a midnight, which nothing has touched for a day.
 """
 
-import os
-import resource
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -15,6 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from raftsched import system
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.files.pages import BRANCH, LEAF, UNREADABLE, VALUE_ON_OWN_PAGES, Pages
@@ -28,7 +27,6 @@ FEWEST_VALUES = 8
 _COLD_BYTES_PER_PAGE, _IDS_PER_PAGE = 512, 128
 # A slice that reads less than this has missed too few pages to make `for_later` try again, or `scan` prefetch.
 _NOTABLE_BYTES = 64 << 10
-_BLOCK_BYTES = 512
 # How many leaves `scan` prefetches after each key.
 LEAVES_AHEAD = 32
 # Ascending keys in their stored form: big-endian numbers, or byte strings.
@@ -57,11 +55,11 @@ class Prefetcher:
         if len(ids) < (FEWEST_VALUES if large_values else FEWEST_IDS):
             yield
             return
-        before = _read_bytes()
+        before = system.disk_read_bytes()
         if table in self._cold:
             self._prefetch(table, _as_keys(ids), large_values=large_values)
         yield
-        read_bytes = _read_bytes() - before
+        read_bytes = system.disk_read_bytes() - before
         self._tries_for_later |= read_bytes >= _NOTABLE_BYTES
         if _is_cold(ids, read_bytes):
             self._cold.add(table)
@@ -74,9 +72,9 @@ class Prefetcher:
         Each of those would miss too few pages for its own prefetching to pay, but together they would wait for all.
         """
         if self._tries_for_later and len(ids) >= FEWEST_IDS:
-            before = _read_bytes()
+            before = system.disk_read_bytes()
             self._prefetch(table, _as_keys(ids))
-            self._tries_for_later = _is_cold(ids, _read_bytes() - before)
+            self._tries_for_later = _is_cold(ids, system.disk_read_bytes() - before)
 
     @contextmanager
     def scan(self, table: str) -> Iterator[list[bytes]]:
@@ -86,9 +84,9 @@ class Prefetcher:
         disk, the leaves that follow them are prefetched, so that the next slices do not have to.
         """
         next_keys: list[bytes] = []
-        before = _read_bytes()
+        before = system.disk_read_bytes()
         yield next_keys
-        if next_keys and _read_bytes() - before >= _NOTABLE_BYTES:
+        if next_keys and system.disk_read_bytes() - before >= _NOTABLE_BYTES:
             self._prefetch(table, np.array(sorted(next_keys)), LEAVES_AHEAD)
 
     @contextmanager
@@ -98,9 +96,9 @@ class Prefetcher:
         If they were dense and have read much from the disk, the ids that the next page will need are prefetched.
         """
         ids: list[int] = []
-        before = _read_bytes()
+        before = system.disk_read_bytes()
         yield ids
-        if len(ids) >= FEWEST_VALUES and _read_bytes() - before >= _NOTABLE_BYTES:
+        if len(ids) >= FEWEST_VALUES and system.disk_read_bytes() - before >= _NOTABLE_BYTES:
             distance = ids[-1] - ids[0]
             if abs(distance) < 2 * len(ids):
                 # Pages differ in length, so this covers two.
@@ -108,11 +106,11 @@ class Prefetcher:
                 self._prefetch(table, _as_keys(following), large_values=True)
 
     def _prefetch(self, table: str, wanted: _Keys, leaves_ahead: int = 0, *, large_values: bool = False) -> None:
-        if not hasattr(os, "posix_fadvise"):
+        if not system.CAN_PREFETCH:
             return
         # The lookups do not depend on this advice. They read the same pages, so they report any that is corrupt.
         with suppress(OSError, *UNREADABLE), self._data.open("rb", buffering=0) as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+            system.disable_readahead(file.fileno())
             pages = Pages(file.fileno())
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
@@ -176,8 +174,3 @@ def _rows(pages: Pages, number: int, kind: int, row: np.dtype[Any]) -> Records:
 def _branch_row(key: np.dtype[Any]) -> np.dtype[Any]:
     """Returns the layout of a row that begins with the number of a child page; see pages.py."""
     return np.dtype([("low_bits", "=u4"), ("high_bits", "=u2"), ("key_bytes", "=u2"), ("key", key)])
-
-
-def _read_bytes() -> int:
-    """Returns how much this thread has made the disk read. Systems that count only by process give that number."""
-    return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_inblock * _BLOCK_BYTES

@@ -8,6 +8,7 @@ an interruption at any point is harmless.
 import os
 from pathlib import Path
 
+from raftsched import system
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.pages import BRANCH, LEAF, ROOT_PAGES, UNREADABLE, Pages
 
@@ -19,12 +20,12 @@ def scrub(data: Path) -> None:
     """Scrubs a file that has passed `check_structure`, and that no process has open. Raises StoreCorrupt or OSError."""
     with data.open("r+b", buffering=0) as file:
         # The previous commit's pages are overwritten, so no power loss may return the file to that commit.
-        os.fsync(file.fileno())
+        system.sync_file(file.fileno())
         try:
             _Scrubber(file.fileno()).run()
         except UNREADABLE as error:
             raise StoreCorrupt(f"{data} is corrupt: {error}") from error
-        os.fsync(file.fileno())
+        system.sync_file(file.fileno())
 
 
 class _Scrubber:
@@ -80,7 +81,7 @@ class _Scrubber:
         else:
             # The old first part lies strictly between the two keys, so any second part is valid with it.
             self._write(offset + split, new[split:])
-            os.fdatasync(self._descriptor)
+            system.sync_file(self._descriptor)
             self._write(offset, new[:split])
 
     def _zero(self, offset: int, size: int) -> None:

@@ -13,13 +13,12 @@ import pytest
 from raftsched.cli.worker import shell_process
 from raftsched.cli.worker.shell_process import (
     OUTPUT_TAIL_BYTES,
-    Account,
     UserRefused,
     account_for,
-    own_account,
     run_command,
 )
 from raftsched.client.messages.results import MAX_SMALL_RESULT_BYTES
+from raftsched.system import Account, own_account
 from tests.waiting import DEADLINE_S, eventually, until
 
 

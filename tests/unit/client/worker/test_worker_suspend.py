@@ -4,16 +4,16 @@ import asyncio
 
 import pytest
 
+from raftsched import system
 from raftsched.client import Context, StopReason, Worker
-from raftsched.client.worker import session
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
 async def test_handlers_stop_after_a_long_suspend_without_a_message_from_the_cluster(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    real, asleep_s = session._total_suspended_s, 0.0
-    monkeypatch.setattr(session, "_total_suspended_s", lambda: real() + asleep_s)
+    real, asleep_s = system.total_suspended_s, 0.0
+    monkeypatch.setattr(system, "total_suspended_s", lambda: real() + asleep_s)
     runs: list[Context] = []
     async with ScriptedCluster(ttl_ms=600_000) as cluster:
         worker = Worker(cluster.addresses)

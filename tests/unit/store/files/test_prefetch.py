@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched import system
 from raftsched.store import arrays, keys
 from raftsched.store.environment import Store
 from raftsched.store.files import prefetch
@@ -77,7 +78,7 @@ def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Disk]:
         assert store.write.stat(store.tables.payloads)["depth"] > 2
         store.commit()
         monkeypatch.setattr(os, "posix_fadvise", made.advise)
-        monkeypatch.setattr(prefetch, "_read_bytes", lambda: made.read_bytes)
+        monkeypatch.setattr(system, "disk_read_bytes", lambda: made.read_bytes)
         yield made
 
 

@@ -11,6 +11,7 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import connections
 
+from raftsched import system
 from raftsched.client.errors import InvalidField
 from raftsched.client.worker.logs import default_logging
 from raftsched.django.outbox import relay, use_autocommit
@@ -34,7 +35,8 @@ class Command(BaseCommand):
         if action == "relay":
             # A relay can safely stop at any point, so SIGTERM interrupts it even while it waits for an unreachable
             # cluster.
-            signal.signal(signal.SIGTERM, signal.default_int_handler)
+            for number in {*system.STOP_SIGNALS} - {signal.SIGINT}:
+                signal.signal(number, signal.default_int_handler)
             with default_logging(), contextlib.suppress(KeyboardInterrupt):
                 chosen.run()
             return
