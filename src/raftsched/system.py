@@ -375,13 +375,11 @@ def own_account() -> Account:
 
 def find_account(user: str | int) -> Account | None:
     """Returns the account with this name or uid, if this machine has one."""
-    if sys.platform == "win32":
-        return None
-    try:
-        entry = pwd.getpwnam(user) if isinstance(user, str) else pwd.getpwuid(user)
-    except KeyError:
-        return None
-    return Account(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
+    if sys.platform != "win32":
+        with contextlib.suppress(KeyError):
+            entry = pwd.getpwnam(user) if isinstance(user, str) else pwd.getpwuid(user)
+            return Account(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
+    return None
 
 
 def switch_to(account: Account) -> dict[str, Any]:
@@ -415,6 +413,12 @@ def private_file(content: bytes) -> Iterator[str]:
         with tempfile.TemporaryDirectory() as directory:
             (path := Path(directory, "private")).write_bytes(content)
             yield str(path)
+
+
+def set_nonblocking(pipe: int) -> None:
+    if sys.platform == "win32":
+        raise NotImplementedError
+    os.set_blocking(pipe, False)
 
 
 def sync_file(descriptor: int) -> None:
@@ -480,9 +484,9 @@ def disable_readahead(descriptor: int) -> None:
 
 def disk_read_bytes() -> int:
     """Returns how much this thread has made the disk read. Systems that count only by process give that number."""
-    if sys.platform == "win32":
-        raise NotImplementedError
-    return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_inblock * 512
+    if sys.platform != "win32":
+        return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_inblock * 512
+    raise NotImplementedError
 
 
 def mapped_ranges(file: Path, map_bytes: int) -> Iterator[tuple[int, int]]:

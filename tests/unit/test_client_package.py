@@ -6,13 +6,12 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 from packaging.requirements import Requirement
 
-from raftsched import installation
+from raftsched import installation, system
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.main import main
 from tests.released.releases import ROOT
@@ -157,7 +156,7 @@ def test_the_two_distributions_agree() -> None:
 def test_a_command_that_needs_the_server_says_what_to_install(
     monkeypatch: pytest.MonkeyPatch, platform: str, versions: dict[str, str], advice: str
 ) -> None:
-    monkeypatch.setattr(installation, "sys", SimpleNamespace(platform=platform))
+    monkeypatch.setattr(system, "IS_WINDOWS", platform == "win32")
     monkeypatch.setattr(installation, "version_of", versions.get)
     # The real group keeps the commands that other tests have loaded.
     group = MainGroup("raftsched", params=main.params, callback=main.callback, context_settings=main.context_settings)

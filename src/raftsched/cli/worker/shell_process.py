@@ -166,7 +166,7 @@ class _Output:
         self.ended = asyncio.Event()
 
     def __enter__(self) -> Self:
-        os.set_blocking(self._read_end, False)
+        system.set_nonblocking(self._read_end)
         asyncio.get_running_loop().add_reader(self._read_end, self._on_readable)
         return self
 
