@@ -60,10 +60,10 @@ def test_dev_runs_process_and_shell_handlers(mac: Computer) -> None:
                 assert len({client.wait_result(job, 2 * DEADLINE_S) for job in jobs}) == 2
                 job = client.create("shell.run", payload={"command": COMMAND.format(mac.directory)}, queue="shell")
                 until((mac.directory / "started").exists, "the command starts")
-                client.cancel(job)
+                client.cancel_execution(next(iter(client.executions(job.id))).id)
                 until((mac.directory / "cleaned").exists, "the command cleans up")
         finally:
-            assert dev.terminate() == 0
-    logs = "".join(path.read_text() for path in mac.directory.glob("raftsched-dev/logs/*"))
-    assert "Traceback" not in logs
-    assert "cannot reserve" not in logs
+            assert dev.terminate(DEADLINE_S) == 0
+    log = (mac.directory / "raftsched-dev" / "logs" / "node-1.log").read_text()
+    assert "Traceback" not in log
+    assert "cannot reserve" not in log

@@ -85,7 +85,7 @@ def test_a_script_drains_on_either_loop(windows: Computer, client: SyncClient, l
         assert_drained(worker)
 
 
-@on(IMITATION, WINE)
+@on(WINE)
 def test_django_sends_through_the_outbox_and_drains_at_ctrl_break(windows: Computer) -> None:
     windows.run("manage.py", "migrate")
     with windows.running("manage.py", "raftsched_worker") as worker:

@@ -211,9 +211,7 @@ def test_no_user_or_the_workers_user_selects_the_workers_account() -> None:
 
 
 def test_another_user_is_refused_unless_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "raftsched.cli.worker.shell_process.own_account", lambda: Account("worker", 12_345, 12_345, "/")
-    )
+    monkeypatch.setattr("raftsched.system.own_account", lambda: Account("worker", 12_345, 12_345, "/"))
     with pytest.raises(UserRefused, match="is for user root, but this shell worker runs as worker"):
         account_for("root")
 
