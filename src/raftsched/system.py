@@ -58,8 +58,9 @@ def _libc() -> Any:
 if sys.platform == "win32":
     # `time.monotonic` advances in steps of 16 ms before Python 3.13. The function comes from a second instance of the
     # module `time`, which libraries that freeze the time cannot find.
-    assert time.__spec__ is not None
-    unfrozen_s: Callable[[], float] = importlib.util.module_from_spec(time.__spec__).perf_counter
+    _time_spec = importlib.util.find_spec("time")
+    assert _time_spec is not None
+    unfrozen_s: Callable[[], float] = importlib.util.module_from_spec(_time_spec).perf_counter
 else:
 
     def unfrozen_s() -> float:

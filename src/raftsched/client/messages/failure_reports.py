@@ -9,7 +9,6 @@ import traceback
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from functools import lru_cache
-from pathlib import Path
 from types import CodeType, TracebackType
 from typing import NamedTuple
 
@@ -40,7 +39,7 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
 # The SDK directories whose frames are omitted from tracebacks.
-_OWN_DIRECTORIES = tuple(os.path.join(Path(__file__).parents[2], name, "") for name in ("client", "testing"))
+_OWN_DIRECTORIES = tuple(os.path.join(__file__.rsplit(os.sep, 3)[0], name, "") for name in ("client", "testing"))
 # For these classes, Python's formatting adds more than the message, such as a source line or a suggestion.
 _SPECIALLY_FORMATTED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_CACHED = 1_000
