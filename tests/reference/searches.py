@@ -9,7 +9,7 @@ from raftsched.client import Execution as ListedExecution
 from tests.reference.jobs import ENDS, Execution, Job
 from tests.reference.world import RuleBroken, Step, World
 
-_OPTIONS = {"text": "--search-all --search", "payload_contains": "--payload-contains", "key": "--key"}
+_OPTIONS = {"text": "--text", "payload_contains": "--payload-contains", "key": "--key"}
 
 
 @dataclass(frozen=True)

@@ -143,8 +143,6 @@ def _run_bulk_action(
         print_json(preview)
     elif not preview.count and (mode.dry_run or not (connection.as_json or mode.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
-        if "name_contains" in where:
-            click.echo("only names were searched; see --search-all", err=True)
     elif mode.dry_run:
         more = ["…"] if preview.count > len(preview.example_ids) else []
         click.echo(f"would {change}: {', '.join([*map(str, preview.example_ids), *more])}")

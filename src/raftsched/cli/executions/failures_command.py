@@ -1,8 +1,6 @@
 """`raftsched failures`: groups failed executions by similar errors, and prints the command that replays a group."""
 
 import shlex
-from functools import partial
-from typing import Any
 
 import click
 
@@ -14,9 +12,9 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.cli.search.filter_options import as_options, dead_letter_list_options
-from raftsched.cli.search.searching import ProgressLine, on_any_release
-from raftsched.client import Execution, ExecutionState, FailureGroup, Failures, SyncClient
+from raftsched.cli.search.filter_options import as_options, dead_letter_filter_options
+from raftsched.cli.search.searching import ProgressLine
+from raftsched.client import Execution, ExecutionState, FailureGroup, Failures
 from raftsched.client.messages.filters import DeadLetterFilter
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 
@@ -25,7 +23,7 @@ _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
 
 @click.command("failures", epilog=EXIT_CODES_HELP)
 @click.argument("failed_job", metavar="[JOB]", type=JOB, required=False)
-@dead_letter_list_options
+@dead_letter_filter_options
 @click.option("--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of groups.")
 @click.option(
     "--count-up-to",
@@ -50,8 +48,19 @@ def failures(
     """
     if failed_job and "job" in where:
         raise click.UsageError("give either JOB or --job")
+    # The filter is copied before it is changed, because --watch passes the same dictionary to every refresh.
+    where = where.copy()
+    latest, found = None, Failures(groups=(), complete=True)
     with ProgressLine(connection) as line, connection.client() as client:
-        latest, found, similar = on_any_release(partial(_count, client, failed_job, count_up_to, line), where)
+        if failed_job:
+            of_job: DeadLetterFilter = {**where, "job": failed_job}
+            latest = next(client.find_executions(state=_FAILED, page_size=1, linearizable=True, **of_job), None)
+        if latest is not None:
+            where["failure_group"] = latest.failure_group
+            if latest.namespace != client.namespace:
+                where.setdefault("namespace", latest.namespace)
+        if latest is not None or not failed_job:
+            found = client.failures(count_up_to=count_up_to, linearizable=True, on_progress=line.show, **where)
     if connection.as_json:
         groups = found.groups
         print_json(
@@ -66,24 +75,9 @@ def failures(
         return
     _print_groups(found, limit, title="similar failures" if latest else "")
     if group := next((group for group in found.groups[:limit] if group.dead_letters), None):
-        options = as_options({**similar, "failure_group": group.id})
+        options = as_options({**where, "failure_group": group.id})
         click.echo(f"\nto run the dead letters of {'this' if len(found.groups) == 1 else 'a'} group again:")
         click.echo(f"  {_command(connection, 'dead-letter', 'replay', *options)}")
-
-
-def _count(
-    client: SyncClient, job: int | str | None, count_up_to: int, line: ProgressLine, where: dict[str, Any]
-) -> tuple[Execution | None, Failures, dict[str, Any]]:
-    """Returns the job's latest failure, the groups of similar failures, and the filter that matches those."""
-    latest = None
-    if job:
-        latest = next(client.find_executions(state=_FAILED, page_size=1, linearizable=True, job=job, **where), None)
-        if latest is None:
-            return None, Failures(groups=(), complete=True), where
-        where["failure_group"] = latest.failure_group
-        if latest.namespace != client.namespace:
-            where.setdefault("namespace", latest.namespace)
-    return latest, client.failures(count_up_to=count_up_to, linearizable=True, on_progress=line.show, **where), where
 
 
 def _namespace(where: DeadLetterFilter) -> list[str]:

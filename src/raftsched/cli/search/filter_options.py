@@ -63,20 +63,15 @@ def _switch(flag: str, text: str) -> tuple[str, dict[str, Any]]:
 
 _SHARED: Options = {
     "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
-    "text": _option("--search", None, "Match a part of the job's name, step, handler, key or payload, in any case."),
+    "text": _option("--text", None, "Match a part of the job's name, step, handler, key or payload, in any case."),
     "payload_contains": _option("--payload-contains", None, "Match a part of the payload, such as order_id=4711."),
     "key": _option("--key", "KEY", "Match this job key."),
-    "name_contains": _option("--name-contains", None, "Match a part of the job's name, in upper or lower case."),
-    "search_steps": _switch("--search-steps", "Match 'workflow / step' like a name. The list commands always do."),
+    "name_contains": _option("--search", None, "Match a part of the job's name only, in upper or lower case."),
+    "search_steps": _switch("--search-steps", "Let --search match 'workflow / step' too. The list commands always do."),
     "handler": _option("--handler", None, "Match this handler."),
     "queue": _option("--queue", None, "Match this queue.", type=QUEUE),
     "labels": _option("--label", "KEY=VALUE", "Match this label; repeat to require several.", type=PAIR, multiple=True),
     "parent_job_id": _option("--parent", "JOB", "Match the direct children of this job.", type=JOB),
-}
-# Scripts rely on --search to change only the jobs with that name, so a bulk action searches further only on request.
-_IN_BULK: Options = {
-    "text": _option("--search", None, "Match a part of the job's name, in upper or lower case."),
-    "search_all": _switch("--search-all", "Let --search match the step, handler, key and payload too, as in lists."),
 }
 _JOBS: Options = {
     **_SHARED,
@@ -111,7 +106,7 @@ _EXECUTIONS: Options = {
 
 
 def job_filter_options(function: Command) -> Command:
-    return _with_options(function, _JOBS | _IN_BULK)
+    return _with_options(function, _JOBS)
 
 
 def job_list_options(function: Command) -> Command:
@@ -125,24 +120,16 @@ def job_list_options(function: Command) -> Command:
 
 
 def dead_letter_filter_options(function: Command) -> Command:
-    return _with_options(function, _DEAD_LETTERS | _IN_BULK)
-
-
-def dead_letter_list_options(function: Command) -> Command:
     return _with_options(function, _DEAD_LETTERS)
 
 
 def execution_filter_options(function: Command) -> Command:
-    return _with_options(function, _EXECUTIONS | _IN_BULK)
-
-
-def execution_list_options(function: Command) -> Command:
     return _with_options(function, _EXECUTIONS)
 
 
 def as_options(where: Mapping[str, Any]) -> list[str]:
-    """Converts a dead-letter filter to the options of a bulk action. Times become absolute, so they stay valid."""
-    words = ["--search-all"] if "text" in where else []
+    """Converts a dead-letter filter back to options. Times become absolute, so the options stay valid later."""
+    words: list[str] = []
     for name, value in where.items():
         flag, _ = _DEAD_LETTERS[name]
         if value is True:
@@ -158,27 +145,14 @@ def _with_options(function: Command, options: Options) -> Command:
     def with_filter(*arguments: Any, **named: Any) -> None:
         given = {name: value for name in options if (value := named.pop(name))}
         zone = given.pop("tz", None)
-        if "search_steps" in given and not given.keys() & {"text", "name_contains"}:
-            raise click.UsageError("--search-steps goes with --search or --name-contains")
-        if "search_all" in options:
-            _narrow_search(given)
+        if "search_steps" in given and "name_contains" not in given:
+            raise click.UsageError("--search-steps goes with --search")
         function(*arguments, where={name: _value(name, value, zone) for name, value in given.items()}, **named)
 
     command: Command = with_filter
     for name, (flag, settings) in reversed(options.items()):
         command = click.option(flag, name, **settings)(command)
     return command
-
-
-def _narrow_search(given: dict[str, Any]) -> None:
-    """Makes the --search of a bulk action match only names, unless --search-all is given."""
-    if given.pop("search_all", False):
-        if "text" not in given:
-            raise click.UsageError("--search-all goes with --search")
-    elif "text" in given:
-        if "name_contains" in given:
-            raise click.UsageError("give either --search or --name-contains, or add --search-all")
-        given["name_contains"] = given.pop("text")
 
 
 def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:

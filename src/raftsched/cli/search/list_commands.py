@@ -14,7 +14,7 @@ from raftsched.cli.printing.responses import Show
 from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import schedule_summary
-from raftsched.cli.search.filter_options import dead_letter_list_options, execution_list_options, job_list_options
+from raftsched.cli.search.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
 from raftsched.cli.search.searching import print_matches
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
 from raftsched.client.messages.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
@@ -43,7 +43,7 @@ _limit_option = click.option(
 @click.option(
     "--sort",
     type=enum_choice(JobOrder),
-    help="Order of the jobs.  [default: oldest; newest with --search, --payload-contains or --key]",
+    help="Order of the jobs.  [default: oldest; newest with --text, --payload-contains or --key]",
 )
 @_limit_option
 @connects_and_watches
@@ -55,7 +55,7 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str | None, limit:
 
     \b
     Examples:
-      raftsched job list --search invoice
+      raftsched job list --text invoice
       raftsched job list --payload-contains order_id=4711
       raftsched job list --recurring
       raftsched job list --last failed --sort newest
@@ -68,7 +68,7 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str | None, limit:
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
-@execution_list_options
+@execution_filter_options
 @_limit_option
 @connects_and_watches
 def list_executions(connection: Connection, where: ExecutionFilter, limit: int) -> None:
@@ -85,9 +85,11 @@ def list_executions(connection: Connection, where: ExecutionFilter, limit: int) 
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
-@dead_letter_list_options
+@dead_letter_filter_options
 @click.option(
-    "--newest", is_flag=True, help="List the newest first. A search, or a list of all namespaces, always does."
+    "--newest",
+    is_flag=True,
+    help="List the newest first. --text, --payload-contains, --key and all namespaces imply it.",
 )
 @_limit_option
 @connects_and_watches
@@ -118,6 +120,8 @@ def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFi
         has_payloads = any(one["payload"] for one in rows)
         columns = [column for column in (rows[0] if rows else ()) if has_payloads or column != "payload"]
         print_table(columns, [[one[column] for column in columns] for one in rows], empty=empty)
+        if not rows and "name_contains" in where:
+            click.echo("--search matches only names; --text also matches handlers, keys and payloads", err=True)
 
     return show
 

@@ -9,9 +9,8 @@ from typing import Any, Self, TypeVar
 import click
 
 from raftsched.cli.connection import Connection
-from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.printing.responses import Show, print_list, print_more
-from raftsched.client import NodeTooOld, SyncClient
+from raftsched.client import SyncClient
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 T = TypeVar("T")
@@ -47,19 +46,6 @@ class ProgressLine:
             self.text = ""
 
 
-def on_any_release(search: Callable[[dict[str, Any]], T], where: Mapping[str, Any]) -> T:
-    """Calls `search` with the filter. If the node is too old for `text`, --search matches names and steps instead."""
-    try:
-        return search(dict(where))
-    except NodeTooOld as error:
-        if error.field != "filter.text" or "name_contains" in where:
-            raise
-    warn("--search matched only names, because the node is older than raftsched 0.5.0")
-    older = {**where, "name_contains": where["text"], "search_steps": True}
-    del older["text"]
-    return search(older)
-
-
 def print_matches(
     connection: Connection,
     key: str,
@@ -87,18 +73,16 @@ def print_matches(
             waiting.clear()
         line.show(fraction)
 
-    def collect(where: dict[str, Any]) -> None:
-        if "name_contains" in where:
-            where["search_steps"] = True
-        options = {"linearizable": True, "payload_previews": True, "on_progress": on_progress}
-        found = search(client)(page_size=min(limit + 1, PAGE_SIZE_MAX), **options, **where)
-        # One more than `limit` shows whether there are more.
-        for item in islice(found, min(limit + 1, sys.maxsize)):
-            waiting.append(item)
-
+    options = {"linearizable": True, "payload_previews": True, "on_progress": on_progress, **arguments}
+    if "name_contains" in options:
+        # In a list, --search also matches the names of workflow steps.
+        options["search_steps"] = True
     try:
         with ProgressLine(connection) as line, connection.client() as client:
-            on_any_release(collect, arguments)
+            found = search(client)(page_size=min(limit + 1, PAGE_SIZE_MAX), **options)
+            # One more than `limit` shows whether there are more.
+            for item in islice(found, min(limit + 1, sys.maxsize)):
+                waiting.append(item)
     except KeyboardInterrupt:
         if waiting and not connection.as_json:
             show(waiting[: limit - printed])

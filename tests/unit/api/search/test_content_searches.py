@@ -183,12 +183,14 @@ async def test_the_command_line_finds_jobs_and_shows_their_payloads(api: Api) ->
         return await asyncio.to_thread(CommandLine(api.address).text, *shlex.split(line))
 
     for noun in ("job", "execution", "dead-letter"):
-        for option in ("--search 4712", "--payload-contains order_id=4712", "--key order-12"):
+        for option in ("--text 4712", "--payload-contains order_id=4712", "--key order-12"):
             _, row = (await run(f"{noun} list {option}")).splitlines()
             assert row.endswith('{"order_id":4712,"to":"\\x1b[2J "}')
     for sort, ids in (("", [3, 1]), ("--sort oldest", [1, 3])):
-        assert [job["id"] for job in json.loads(await run(f"--json job list --search müller {sort}"))["jobs"]] == ids
+        assert [job["id"] for job in json.loads(await run(f"--json job list --text müller {sort}"))["jobs"]] == ids
+    by_name = await asyncio.to_thread(CommandLine(api.address).run, "job", "list", "--search", "4711")
+    assert (by_name.stdout, "--text" in by_name.stderr) == ("no job matches\n", True)
     assert "there is no matching job" in await run("job delete --search 4711 --dry-run")
-    assert "would delete 1 job: 1" in await run("job delete --search 4711 --search-all --dry-run")
-    advice = (await run("failures --search 4711")).partition("  raftsched ")[2]
+    assert "would delete 1 job: 1" in await run("job delete --text 4711 --dry-run")
+    advice = (await run("failures --text 4711")).partition("  raftsched ")[2]
     assert "would replay 1 dead letter: 1" in await run(f"{advice} --dry-run")
