@@ -40,7 +40,7 @@ async def test_a_json_payload_is_stored_and_shown_as_it_is(http: Http, api: Api,
 )
 async def test_other_payloads_take_other_keys(http: Http, given: dict[str, str], shown: dict[str, Any]) -> None:
     job = await http.ok("POST /api/jobs", NIGHTLY | given)
-    assert {key: value for key, value in job.items() if key.startswith("payload")} == shown
+    assert {key: value for key, value in job.items() if key.startswith("payload")} == shown | {"payload_preview": ""}
 
 
 @pytest.mark.parametrize(
