@@ -34,6 +34,7 @@ from raftsched.store.files.readahead import Readahead
 from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.meta import meta_keys, meta_rows
+from raftsched.store.pacing import Pace
 
 logger = logging.getLogger(__name__)
 
@@ -222,6 +223,11 @@ class View:
         self.read_bytes = 0
         # The table, key and offset of each read in `read_bytes`. A repeated read is cached, so it does not count.
         self._counted: set[tuple[Table, bytes, int]] = set()
+
+    @cached_property
+    def pace(self) -> Pace:
+        """For a CPU-bound read. It sleeps, so neither the core thread nor the event loop may use it."""
+        return Pace()
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table not in self.tables.with_large_values:

@@ -1,11 +1,11 @@
 """Evaluates the filter fields by which a sender finds its job: `text`, `payload_contains` and `key`.
 
 A payload may have megabytes, and a search cannot stop within one. So a search for which `reads_payloads` is true must
-run neither on the core thread nor on the event loop.
+run neither on the core thread nor on the event loop. It gives way to those before each read of payloads.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from itertools import count, takewhile
+from itertools import count, islice
 
 from raftsched.model import payload_text
 from raftsched.state.queries.jobs import get_profile
@@ -21,6 +21,7 @@ Filter = job_pb2.JobFilter | execution_pb2.ExecutionFilter
 FIELDS = ("text", "payload_contains", "key")
 # Payloads up to this size are read in batches. A larger one is read on its own, in parts.
 _SMALL_BYTES = 2_048
+_BATCH_JOBS = 64
 _PART_BYTES = 16_384
 
 
@@ -119,10 +120,14 @@ class Contents:
 
     def _with_phrase(self, phrase: payload_text.Phrase, jobs: Iterable[bytes]) -> set[bytes]:
         """Returns the jobs whose payload has the phrase, or is not small."""
-        found = large_values.of(self._view.cursor(self._view.tables.payloads)).get_small(jobs, _SMALL_BYTES)
-        self._view.read_bytes += sum([len(payload) for _, payload in found if payload])
-        is_in = phrase.is_in_payload
-        return {job for job, payload in found if payload is None or is_in(payload)}
+        cursor, is_in = large_values.of(self._view.cursor(self._view.tables.payloads)), phrase.is_in_payload
+        matching, unread = set(), iter(jobs)
+        while some := list(islice(unread, _BATCH_JOBS)):
+            self._view.pace.give_way()
+            found = cursor.get_small(some, _SMALL_BYTES)
+            self._view.read_bytes += sum([len(payload) for _, payload in found if payload])
+            matching |= {job for job, payload in found if payload is None or is_in(payload)}
+        return matching
 
     def _titled(self, text: payload_text.Phrase, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
         """Returns the jobs that have the text in their key, name or step title."""
@@ -153,5 +158,8 @@ class Contents:
         return known
 
     def _parts(self, table: Table, key: bytes) -> Iterator[bytes]:
-        starts = count(0, _PART_BYTES)
-        return takewhile(bool, (self._view.get_part(table, key, at, at + _PART_BYTES) or b"" for at in starts))
+        for start in count(0, _PART_BYTES):
+            self._view.pace.give_way()
+            if not (part := self._view.get_part(table, key, start, start + _PART_BYTES)):
+                return
+            yield part
