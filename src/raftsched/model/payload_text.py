@@ -26,6 +26,7 @@ _OPEN_ESCAPE_MAX_LENGTH = 11
 _BACKSLASH = "\\u005c"
 _SEPARATOR = re.compile(r'[\s"]*([:=,])[\s"]*')
 _PADDING = r'[\s"]*+'
+_NO_VALUE = re.compile(r'(\A[\s",]*|[:=][\s"]*)\Z')
 _decode_json = json.JSONDecoder(strict=False).raw_decode
 
 
@@ -57,6 +58,11 @@ class Phrase:
 
 
 phrase_of = lru_cache(maxsize=64)(Phrase)
+
+
+def lacks_value(text: str) -> bool:
+    """Whether a phrase has only blanks, quotes and separators, or ends where a value should follow: `order_id=`."""
+    return _NO_VALUE.search(text) is not None
 
 
 def preview(beginning: bytes) -> str:

@@ -25,7 +25,7 @@ from raftsched.api.search.paging import Listing, Paging, decode_token, encode_to
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import levels, limits, payload_text
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.commands.bulk import check_due_jobs
@@ -319,6 +319,7 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
         filters.check_job_filter(action.jobs)
         filters.check_execution_filter(action.executions)
         _check_states(action)
+        _check_phrases(getattr(action, side))
     narrowing = {field.name for field, _ in getattr(action, side).ListFields()} - {
         "namespace",
         "unresolved",
@@ -335,6 +336,16 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     if action.afresh and action.keep_progress:
         raise InvalidField("cannot be combined with keep_progress", field="action.afresh")
     return action
+
+
+def _check_phrases(wanted: contents.Filter) -> None:
+    """Refuses what an empty shell variable leaves of a phrase, such as `order_id=`, which matches every order."""
+    for field in ("text", "payload_contains"):
+        if (phrase := getattr(wanted, field)) and payload_text.lacks_value(phrase):
+            raise InvalidField(
+                "has no value, so it would match any; give one, as in order_id=4711, or leave out the final = or :",
+                field=f"filter.{field}",
+            )
 
 
 def _check_states(action: bulk_pb2.BulkAction) -> None:

@@ -16,6 +16,10 @@ from raftsched.v1 import bulk_pb2
 _EXAMPLES = 10
 _FIRST_POLL_S = 0.02
 _MAX_POLL_S = 1.0
+# Before these actions start, the node searches for all their items if the caller may use only some queues.
+_STARTING_KINDS = (bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, bulk_pb2.BULK_KIND_RESUME_JOBS)
+# The time that such a search in payloads may take, in addition to the client's timeout.
+_PAYLOAD_SEARCH_S = 600.0
 
 
 class BulkCalls(ClientPart):
@@ -71,7 +75,10 @@ class BulkCalls(ClientPart):
             if preview.due_jobs:
                 action.due_jobs.ParseFromString(bytes.fromhex(preview.due_jobs))
         request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=convert.request_id(request_id))
-        return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request)).action)
+        reads_payloads = where.get("text") or where.get("payload_contains")
+        work_s = _PAYLOAD_SEARCH_S if reads_payloads and action.kind in _STARTING_KINDS else 0.0
+        response = await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request, work_s)
+        return bulk_action_value(response.action)
 
     async def get_bulk_action(self, action_id: int, *, linearizable: bool = False) -> BulkAction:
         """Returns the bulk action with its progress. Raises BulkActionNotFound."""

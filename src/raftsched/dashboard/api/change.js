@@ -11,9 +11,9 @@ let unconfirmed = { content: "", key: "" };
 /**
  * Makes the change and returns the response. Throws a Problem if the request fails.
  * @template {import("./client.js").Endpoint} E
- * @param {E} endpoint @param {Api.Calls[E]["request"]} request
+ * @param {E} endpoint @param {Api.Calls[E]["request"]} request @param {number} [workMs] see Options
  */
-export async function change(endpoint, request) {
+export async function change(endpoint, request, workMs) {
   const content = JSON.stringify([endpoint, request]);
   // Browsers do not provide crypto.randomUUID to pages that are served over plain HTTP.
   if (content !== unconfirmed.content)
@@ -22,7 +22,7 @@ export async function change(endpoint, request) {
   // the audit trail.
   const isPerson = currentUser()?.caller?.proof === "PROXY";
   const headers = { "Idempotency-Key": unconfirmed.key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
-  const response = await call(endpoint, request, { headers });
+  const response = await call(endpoint, request, { headers, workMs });
   unconfirmed = { content: "", key: "" };
   reload(/** @type {{index?: number}} */ (response).index);
   return response;

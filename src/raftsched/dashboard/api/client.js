@@ -5,7 +5,10 @@ import { noteNodeTime } from "../lib/time.js";
 import { credentials, HOME, session, switchNode, useToken } from "./session.js";
 
 /** @typedef {keyof Api.Calls} Endpoint */
-/** @typedef {{url?: string, token?: string, signal?: AbortSignal, headers?: Record<string, string>}} Options */
+/**
+ * @typedef {{url?: string, token?: string, signal?: AbortSignal, headers?: Record<string, string>, workMs?: number}}
+ *   Options `workMs` is the time that the call may take in addition to the usual timeout.
+ */
 
 const TIMEOUT_MS = 12_000;
 const NO_RESPONSE = 0;
@@ -56,7 +59,7 @@ export async function call(endpoint, request, options = {}) {
 }
 
 /** @param {string} url @param {string} endpoint @param {object} request @param {Options} options */
-async function send(url, endpoint, request, { token, signal, headers }) {
+async function send(url, endpoint, request, { token, signal, headers, workMs = 0 }) {
   const { method, path, body } = encode(endpoint, request);
   const sentMs = Date.now();
   let response;
@@ -67,7 +70,7 @@ async function send(url, endpoint, request, { token, signal, headers }) {
       body,
       cache: "no-store",
       headers: { ...credentials(token), ...headers, ...(body && { "Content-Type": "application/json" }) },
-      signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]),
+      signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS + workMs), ...(signal ? [signal] : [])]),
     });
     text = await response.text();
   } catch {

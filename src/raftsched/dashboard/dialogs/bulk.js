@@ -18,6 +18,8 @@ import { noteField } from "./pause.js";
 
 export const AFRESH =
   "The journal starts empty, so steps and children that have succeeded run again. Unfinished children are cancelled.";
+// Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
+const PAYLOAD_SEARCH_MS = 600_000;
 const STARTS = {
   "": "The beginning, keeping the journal",
   progress: "The last progress",
@@ -95,13 +97,15 @@ async function openBulkDialog(kind, selection, about) {
     kind === "REPLAY_DEAD_LETTERS" &&
       field("Start from", form, "start", { choices: STARTS, hint: form.start === "afresh" ? AFRESH : undefined }),
   ];
+  const startsJobs = kind === "REPLAY_DEAD_LETTERS" || kind === "RESUME_JOBS";
+  const workMs = startsJobs && (selection.jobs ?? selection.executions)?.text ? PAYLOAD_SEARCH_MS : 0;
   const signal = openDialog({
     title: `${verb} ${noun}s`,
     verb: `${verb} them`,
     final,
     body,
     ready: () => !counted.pending && !!counted.data?.expected,
-    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }),
+    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs),
   });
   try {
     for (let cursor = ""; counted.pending; redraw()) {

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from raftsched.api.bulk import service as bulk_service
 from raftsched.api.search import search_page
 from raftsched.client import BulkKind, Client, InvalidField, JobOrder, NodeTooOld
 from raftsched.dispatch import bulk_loop
@@ -122,6 +123,32 @@ async def test_a_long_phrase_is_refused(client: Client) -> None:
         with pytest.raises(InvalidField, match="200") as caught:
             await anext(client.list(**where))
         assert caught.value.field == f"filter.{field}"
+
+
+async def test_a_bulk_action_refuses_a_phrase_without_a_value(client: Client) -> None:
+    for phrase in (" ", '"', ", ", "=", "order_id=", '"order_id": ""'):
+        with pytest.raises(InvalidField, match="no value") as caught:
+            await client.create_bulk_action(BulkKind.DELETE_JOBS, text=phrase)
+        assert caught.value.field == "action.jobs.text"
+        with pytest.raises(InvalidField, match="no value"):
+            await client.preview_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, payload_contains=phrase)
+    assert (await client.preview_bulk_action(BulkKind.DELETE_JOBS, text="order_id=4711,")).count == 1
+    assert [job.id async for job in client.list(text="order_id=")] == [2, 1]
+
+
+async def test_the_check_of_queues_gets_time_to_search_payloads(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check, granted_s = bulk_service._require_queues, []
+
+    async def recording(context: Any, action: BulkAction) -> None:
+        granted_s.append(context.time_remaining())
+        await check(context, action)
+
+    monkeypatch.setattr(bulk_service, "_require_queues", recording)
+    await client.create_bulk_action(BulkKind.RESUME_JOBS, text="4711")
+    await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, payload_contains="4711")
+    assert min(granted_s) > client._timeout_s
 
 
 async def test_the_leader_searches_payloads_on_another_thread(
