@@ -14,6 +14,7 @@ import click
 from raftsched import masking
 from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
+from raftsched.client.transport.network import OTHER_HOST_ADVICE, is_for_other_host
 from raftsched.installation import NotInstalled
 
 OK = 0
@@ -155,6 +156,8 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.Unavailable) and is_for_other_host(error.message):
+        advice = OTHER_HOST_ADVICE
     if isinstance(error, errors.Unavailable) and "certificate" in error.metadata:
         message = error.message
         advice = "get a valid client certificate (raftsched certs renew NAME), and name it with --tls-certificate"

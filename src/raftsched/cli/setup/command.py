@@ -35,6 +35,14 @@ from raftsched.client.transport.addresses import DEFAULT_NODES, split_addresses
     help="Queue of the application and its workers; repeat for several, or give '*'.  [default: default]",
 )
 @click.option(
+    "--host",
+    "shared_hosts",
+    multiple=True,
+    metavar="HOST",
+    help="Further host name or IP address for the certificates of all nodes, such as a load balancer's; repeat for "
+    "several.",
+)
+@click.option(
     "--ca-path",
     type=click.Path(path_type=Path),
     metavar="PATH",
@@ -47,6 +55,7 @@ def init(
     addresses: tuple[str, ...],
     only_in: str,
     queues: tuple[str, ...],
+    shared_hosts: tuple[str, ...],
     ca_path: Path | None,
     as_json: bool,
 ) -> None:
@@ -72,7 +81,7 @@ def init(
             raise Failure(f"ADDRESS: {error}", exit_code=USAGE) from None
         if ca_path is not None and not ca_path.is_absolute():
             raise Failure("--ca-path must be absolute, such as /etc/raftsched/authority.pem", exit_code=USAGE)
-        plan = Plan(nodes, only_in, list(dict.fromkeys(queues)) or ["default"], ca_path)
+        plan = Plan(nodes, only_in, list(dict.fromkeys(queues)) or ["default"], ca_path, shared_hosts)
         files = ClusterDirectory(directory)
         try:
             files.create(plan)

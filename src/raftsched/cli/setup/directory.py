@@ -49,6 +49,8 @@ class Plan:
     queues: Sequence[str]
     # Where the application and the workers will find the CA certificate, if not in the cluster's directory.
     ca_path: Path | None = None
+    # Further hosts at which clients reach any of the nodes, such as a load balancer's.
+    shared_hosts: Sequence[str] = ()
 
 
 class ClusterDirectory:
@@ -92,7 +94,7 @@ class ClusterDirectory:
         # The files get their final names only when all are complete, so that a failure leaves nothing in the way.
         with tempfile.TemporaryDirectory(dir=self.path, prefix=".init-") as temporary:
             draft = Path(temporary)
-            _write_nodes(draft, plan.nodes, shared)
+            _write_nodes(draft, plan, shared)
             for name, token in tokens.items():
                 ca_file = self.authority if name == ADMIN else plan.ca_path or self.authority
                 _write(draft / f"{name}.env", _environment(plan.nodes, ca_file, token), _SECRET)
@@ -103,19 +105,23 @@ class ClusterDirectory:
         sync_directory(self.path)
 
 
-def _write_nodes(draft: Path, nodes: Sequence[NodeAddress], shared: Mapping[str, str]) -> None:
+def _write_nodes(draft: Path, plan: Plan, shared: Mapping[str, str]) -> None:
     # Imported here so that help pages load without the cryptography library.
     from raftsched.cli.certs.directory import CertificateDirectory
     from raftsched.cli.certs.signing import host_name
 
+    try:
+        shared_hosts = [host_name(host) for host in plan.shared_hosts]
+    except ValueError as error:
+        raise Failure(f"--host: {error}", exit_code=USAGE) from None
     certs = CertificateDirectory(draft / "certs")
     certs.init(_CA_DAYS, is_next=False)
     cluster_id = f"raftsched-{secrets.token_hex(4)}"
-    for number, node in enumerate(nodes, start=1):
+    for number, node in enumerate(plan.nodes, start=1):
         name = f"node-{number}"
-        hosts = dict.fromkeys([node.host, *(["localhost"] if node.is_local else [])])
+        hosts = [node.host, *(["localhost"] if node.is_local else [])]
         try:
-            certs.issue(name, [host_name(host) for host in hosts], _CERTIFICATE_DAYS)
+            certs.issue(name, list(dict.fromkeys([*map(host_name, hosts), *shared_hosts])), _CERTIFICATE_DAYS)
         except ValueError as error:
             raise Failure(f"ADDRESS: {error}", exit_code=USAGE) from None
         make_directory(draft / name)
@@ -123,7 +129,7 @@ def _write_nodes(draft: Path, nodes: Sequence[NodeAddress], shared: Mapping[str,
             _write(draft / name / file, (draft / "certs" / file).read_text(), mode)
         for file, text in shared.items():
             _write(draft / name / file, text, _SECRET)
-        _write(draft / name / "node.toml", _settings(number, nodes, cluster_id), _PUBLIC)
+        _write(draft / name / "node.toml", _settings(number, plan.nodes, cluster_id), _PUBLIC)
         sync_directory(draft / name)
 
 

@@ -1,6 +1,7 @@
 """The gRPC channel options of every connection to a node, and the classification of network and proxy errors."""
 
 import asyncio
+import re
 from collections.abc import Awaitable, Sequence
 from typing import Any
 
@@ -47,6 +48,12 @@ CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
 )
 
 NO_NODE_ADVICE = "check the addresses, that a node runs there, and that both sides use TLS or neither does"
+OTHER_HOST_ADVICE = (
+    "use a host that the node's certificate names, or issue the certificate with this host too (raftsched certs issue "
+    "--host)"
+)
+# How gRPC and the module ssl say that a server's certificate is not for the host that was called.
+_OTHER_HOST = re.compile(r"Hostname Verification Check failed|certificate is not valid for")
 # The message of a stream's timeout if no node has accepted the stream. Even a slow cluster does that at once.
 NO_RESPONSE_HEADERS = "Deadline Exceeded before the response headers"
 
@@ -77,6 +84,11 @@ def incomplete_response(why: str) -> Unavailable:
     return Unavailable(f"the response is invalid: {why}", code=code_pb2.UNAVAILABLE)
 
 
+def is_for_other_host(cause: str) -> bool:
+    """Whether a connection failed because the node's certificate does not name the host that was called."""
+    return _OTHER_HOST.search(cause) is not None
+
+
 def unreachable_error(addresses: Sequence[str], cause: RaftschedError, credentials: object = None) -> Unavailable:
     """Returns the error for a call that could not connect to any node. `metadata["cause"]` holds gRPC's message.
 
@@ -88,8 +100,9 @@ def unreachable_error(addresses: Sequence[str], cause: RaftschedError, credentia
             metadata={"cause": cause.message, "certificate": problem},
             code=cause.status_code,
         )
+    advice = OTHER_HOST_ADVICE if is_for_other_host(cause.message) else NO_NODE_ADVICE
     return Unavailable(
-        f"no node responds at {', '.join(addresses)}: {NO_NODE_ADVICE} ({cause.message})",
+        f"no node responds at {', '.join(addresses)}: {advice} ({cause.message})",
         metadata={"cause": cause.message},
         code=cause.status_code,
     )

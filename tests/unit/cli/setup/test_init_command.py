@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from raftsched.cli.node.initial_tokens import read_initial_tokens
 from raftsched.cli.node.settings import node_config, read_settings_file
@@ -38,6 +39,14 @@ def test_each_node_gets_a_directory_that_works_by_itself(tmp_path: Path) -> None
             ("application", "shop", ["mail"], grants.token_hash(files.token("application"))),
             ("worker", "shop", ["mail"], grants.token_hash(files.token("workers"))),
         ]
+
+
+def test_every_certificate_names_the_shared_hosts(tmp_path: Path) -> None:
+    command("cluster", "init", tmp_path, "a", "b", "--host=Jobs.example.org", "--host=A")
+    for node, hosts in (("node-1", ["a", "jobs.example.org"]), ("node-2", ["b", "jobs.example.org", "a"])):
+        certificate = x509.load_pem_x509_certificate((tmp_path / node / f"{node}.pem").read_bytes())
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        assert [name.value for name in names] == hosts
 
 
 def test_secrets_are_private_and_each_token_is_in_one_file(tmp_path: Path) -> None:
@@ -91,6 +100,7 @@ def test_nothing_is_overwritten(tmp_path: Path, taken: str) -> None:
         (["--queue=Mail"], "--queue: "),
         (["--namespace=a b"], "--namespace: "),
         (["--ca-path=ca.pem"], "must be absolute"),
+        (["--host=jobs.example.org:7100"], "--host: "),
     ],
 )
 def test_bad_input_writes_nothing(tmp_path: Path, arguments: list[str], message: str) -> None:

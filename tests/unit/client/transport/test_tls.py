@@ -93,6 +93,28 @@ async def test_a_caller_whose_own_certificate_is_refused_says_why(
         core.machine.close()
 
 
+async def test_a_caller_learns_that_the_nodes_certificate_lacks_the_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
+    node = written(tmp_path, "node", Issued("node", CA_OF_ALL, [SERVER], host="127.0.0.2"))
+    credentials = Credentials(NodeConfig(1, tmp_path, "127.0.0.2:7100", {1: "127.0.0.2:7100"}, tls=node))
+    core = LocalCore(tmp_path)
+    server = ApiServer(core, listen="127.0.0.1:0", credentials=grpc_credentials(credentials))
+    expected, files = "issue the certificate with this host too", TlsFiles(node.authority)
+    try:
+        app = Worker([f"127.0.0.1:{await server.start()}"], credentials=files)
+        with pytest.raises(Unavailable, match=expected):
+            await app.task(name="nothing")(lambda: None).asend()
+        async with Client(app.addresses, credentials=files) as client:
+            with pytest.raises(Unavailable, match=expected) as caught:
+                await client.who_am_i()
+        assert expected in failure_of(caught.value).advice
+    finally:
+        await server.drain(0)
+        core.machine.close()
+
+
 def test_an_expired_certificate_loads_but_never_replaces_a_valid_one(tmp_path: Path) -> None:
     valid, expired = Issued("me", CA_OF_ALL, [CLIENT]), Issued("me", CA_OF_ALL, [CLIENT], valid_s=(-900, -60))
     me = written(tmp_path, "me", expired)
