@@ -22,6 +22,7 @@ from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
+from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
@@ -149,7 +150,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         on_thread = bulk_search.reads_payloads(action)
         for _ in range(PREVIEW_SLICES * SLICE_COST // bulk_search.THREAD_COST if on_thread else PREVIEW_SLICES):
             if on_thread:
-                page = await asyncio.to_thread(self._preview_slice, action, position, bulk_search.THREAD_COST)
+                page = await on_search_thread(partial(self._preview_slice, action, position, bulk_search.THREAD_COST))
             else:
                 page = self._preview_slice(action, position, SLICE_COST)
             response.count += len(page.items)

@@ -4,7 +4,7 @@ The search proceeds in short slices, each in its own read transaction, and yield
 therefore never delays worker heartbeats. A page that exhausts its budget ends early, possibly without items, and the
 client continues with the next page token.
 
-A search in payloads cannot keep its slices that short. Its page is a single slice, which runs on a thread.
+A search in payloads cannot keep its slices that short. Its page is a single slice, which runs on the search thread.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
+from raftsched.api.search.search_thread import on_search_thread
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
 from raftsched.state.queries.search.progress import Found, Progress
 from raftsched.store.environment import Store, View
@@ -66,7 +67,7 @@ class SearchPage(Generic[Item, Position]):
         Returns the position of the next page, or None if the search is complete.
         """
         if on_thread:
-            return await asyncio.to_thread(self._fill_at_once, store, position)
+            return await on_search_thread(lambda: self._fill_at_once(store, position))
         while True:
             with store.read() as view:
                 following = self._slice(view, position)

@@ -221,3 +221,15 @@ async def test_the_command_line_finds_jobs_and_shows_their_payloads(api: Api) ->
     assert "would delete 1 job: 1" in await run("job delete --text 4711 --dry-run")
     advice = (await run("failures --text 4711")).partition("  raftsched ")[2]
     assert "would replay 1 dead letter: 1" in await run(f"{advice} --dry-run")
+
+
+async def test_all_searches_share_one_thread_that_other_calls_do_not_need(
+    client: Client, threads: set[threading.Thread]
+) -> None:
+    async def search() -> None:
+        assert [job.id async for job in client.list(text="4711")] == [1]
+        await client.preview_bulk_action(BulkKind.DELETE_JOBS, text="4711")
+
+    await asyncio.gather(*(search() for _ in range(8)))
+    (thread,) = threads
+    assert thread.name.startswith("payload-search")
