@@ -9,7 +9,15 @@ from typing import Any
 from raftsched.model import grants
 from raftsched.model.errors import PermissionDenied
 from raftsched.v1 import bulk_pb2, job_pb2
-from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_EDITOR, ROLE_OPERATOR, ROLE_VIEWER, ROLE_WORKER, Grant
+from raftsched.v1.access_pb2 import (
+    ROLE_ADMIN,
+    ROLE_APPLICATION,
+    ROLE_EDITOR,
+    ROLE_OPERATOR,
+    ROLE_VIEWER,
+    ROLE_WORKER,
+    Grant,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +78,9 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     },
     "Apply": {
         _EDIT: "EnsureCalendar",
-        _DEFINE: "EnsureJob EnsureWorkflow Apply SyncSchedules",
+        _DEFINE: "EnsureJob EnsureWorkflow Apply",
+        # The role application includes editor. It is named for the refusal, since a worker cannot run as an editor.
+        Rule((ROLE_EDITOR, ROLE_APPLICATION), runs=True): "SyncSchedules",
         Rule((ROLE_EDITOR, ROLE_WORKER)): "ReportSchedules",
         _ADMINISTER: "EnsureLimit",
     },

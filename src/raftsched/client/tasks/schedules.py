@@ -13,7 +13,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
-from raftsched.client.access import Role
+from raftsched.client.access import AccessMode, Role
 from raftsched.client.async_client import Client
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
@@ -80,7 +80,7 @@ class Registrar:
         """Runs one round of a worker, and returns the effects on the schedules that it has applied or removed."""
         if not self.rounds and not self.is_needed and not await _may_edit(client):
             raise PermissionDenied("Registering schedules needs the role application or editor.")
-        if isinstance(self.refusal, PermissionDenied) and not await _may_edit(client):
+        if isinstance(self.refusal, PermissionDenied) and not await _may_edit(client, despite_role=True):
             await self._report(client, session, self.refusal)
             raise self.refusal.with_traceback(None)
         try:
@@ -203,7 +203,7 @@ async def keep_registered(registrar: Registrar, run_round: Callable[[], Awaitabl
 async def keep_trying(registrar: Registrar, run_round: Callable[[], Awaitable[list[Ensured]]]) -> None:
     """Like `keep_registered`, but a worker with schedules goes on after a denial, at a slower pace.
 
-    Its grant may be extended while it runs, and a new session needs the report again.
+    Its grant may be extended, or enforcement turned off, while it runs, and a new session needs the report again.
     """
     await keep_registered(registrar, run_round)
     while registrar.has_schedules:
@@ -211,14 +211,17 @@ async def keep_trying(registrar: Registrar, run_round: Callable[[], Awaitable[li
         await keep_registered(registrar, run_round)
 
 
-async def _may_edit(client: Client) -> bool:
+async def _may_edit(client: Client, *, despite_role: bool = False) -> bool:
     """Whether the client's role allows `apply` in the client's namespace.
 
     A worker whose role does not allow it should not just try, because it would then appear in `Client.refusals`, which
-    operators check for misconfigured callers.
+    operators check for misconfigured callers. With `despite_role`, any role will do while roles are not enforced.
     """
     try:
-        grant = (await client.who_am_i()).grant
+        identity = await client.who_am_i()
     except NodeTooOld:
         return True
+    if despite_role and identity.mode != AccessMode.ENFORCE:
+        return True
+    grant = identity.grant
     return grant is None or (grant.role in _EDITING_ROLES and grant.namespace in ("", client.namespace))

@@ -10,7 +10,7 @@ from raftsched.api.apply.schedule_reports import SCHEDULES_MAX
 from raftsched.api.health.problems import MAX_PER_KIND
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.cli.node.initial_tokens import initial_grant
-from raftsched.client import Calendar, Client, JobSpec, Role
+from raftsched.client import AccessMode, Calendar, Client, JobSpec, Role
 from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
 from raftsched.client.tasks import schedules
 from raftsched.client.tasks.schedules import Registrar
@@ -165,3 +165,17 @@ async def test_a_denied_worker_registers_once_its_grant_is_extended(
     trying.cancel()
     assert problems(teams) == []
     assert [record.levelname for record in caplog.records].count("ERROR") == 1
+
+
+@pytest.mark.parametrize("mode", [AccessMode.OBSERVE, AccessMode.OPEN])
+async def test_a_denied_worker_registers_once_roles_are_no_longer_enforced(teams: Teams, mode: AccessMode) -> None:
+    worker, one = await teams.client(Role.WORKER), registrar()
+    session = await refused(teams, one, worker)
+    assert "needs the role editor or application" in problems(teams)[0].error
+    await teams.admin.set_access_mode(mode)
+    await one.run_round(worker, session)
+    assert await teams.admin.get_by_name("mail.report")
+    await teams.admin.set_access_mode(AccessMode.ENFORCE)
+    with pytest.raises(PermissionDenied):
+        await one.run_round(worker, session)
+    assert problems(teams) == []
