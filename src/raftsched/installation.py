@@ -7,6 +7,7 @@ application needs. If both are installed, the later installation has overwritten
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
+from importlib.util import find_spec
 
 from raftsched import system
 
@@ -32,21 +33,28 @@ def version_of(distribution: str) -> str | None:
 
 def require_server(feature: str) -> None:
     """Raises NotInstalled unless the server's code can run here. Call it before importing any of that code."""
+    if obstacle := obstacle_to_server():
+        raise NotInstalled(f"{feature} {obstacle}")
+
+
+def obstacle_to_server() -> str:
+    """Returns why the server's code cannot run here, as the end of a sentence; empty if it can."""
     server, client = version_of(SERVER), version_of(CLIENT)
     if system.IS_WINDOWS:
-        raise NotInstalled(
-            f"{feature} needs the server, which does not run on Windows: install {SERVER} in WSL or in a container"
-        )
-    if client and not server:
-        raise NotInstalled(
-            f"{feature} needs the server, and only {CLIENT} is installed: install {SERVER} {client} too, as in "
+        return f"needs the server, which does not run on Windows: install {SERVER} in WSL or in a container"
+    # A frozen or copied installation has no metadata, so only its files tell.
+    if not server and (client or find_spec("raftsched.node") is None):
+        wanted = f"{SERVER} {client}" if client else SERVER
+        return (
+            f"needs the server, and only {CLIENT} is installed: install {wanted} too, as in "
             "pip install /path/to/the/clone"
         )
     if client and client != server:
-        raise NotInstalled(
-            f"{feature} cannot run, because {SERVER} {server} and {CLIENT} {client} have overwritten each other's "
-            "files: install the same version of both"
+        return (
+            f"cannot run, because {SERVER} {server} and {CLIENT} {client} have overwritten each other's files: "
+            "install the same version of both"
         )
+    return ""
 
 
 @contextmanager

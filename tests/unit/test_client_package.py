@@ -14,6 +14,8 @@ from packaging.requirements import Requirement
 from raftsched import installation, system
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.main import main
+from raftsched.cli.printing.exit_codes import failure_of
+from raftsched.client.errors import PermissionDenied
 from tests.released.releases import ROOT
 
 PACKAGE = ROOT / "src" / "raftsched"
@@ -142,6 +144,21 @@ def test_the_two_distributions_agree() -> None:
             assert requirements == SERVER["optional-dependencies"][extra]
         else:
             assert {Requirement(one).name for one in requirements} <= needed
+
+
+def test_without_metadata_the_files_tell_whether_the_server_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(installation, "version_of", {}.get)
+    installation.require_server("it")
+    monkeypatch.setitem(sys.modules, "raftsched.node", None)
+    with pytest.raises(installation.NotInstalled, match="install raftsched too"):
+        installation.require_server("it")
+
+
+@pytest.mark.parametrize("distribution", [installation.SERVER, installation.CLIENT])
+def test_a_refusal_advises_only_an_installed_command(monkeypatch: pytest.MonkeyPatch, distribution: str) -> None:
+    monkeypatch.setattr(installation, "version_of", {distribution: "0.5.0"}.get)
+    advice = failure_of(PermissionDenied("It is refused.")).advice
+    assert ("auth whoami" if distribution == installation.SERVER else "role application") in advice
 
 
 @pytest.mark.parametrize(

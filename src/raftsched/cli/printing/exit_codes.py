@@ -15,7 +15,7 @@ from raftsched import masking
 from raftsched.cli.printing.escapes import escape_controls
 from raftsched.client import errors
 from raftsched.client.transport.network import OTHER_HOST_ADVICE, is_for_other_host
-from raftsched.installation import NotInstalled
+from raftsched.installation import NotInstalled, obstacle_to_server
 
 OK = 0
 ERROR = 1
@@ -156,6 +156,9 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.PermissionDenied) and obstacle_to_server():
+        # Only `raftsched worker` can run here.
+        advice = "use a token with the role application for the worker's namespace and queues"
     if isinstance(error, errors.Unavailable) and is_for_other_host(error.message):
         advice = OTHER_HOST_ADVICE
     if isinstance(error, errors.Unavailable) and "certificate" in error.metadata:
