@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from grpc.aio import AioRpcError
 
 from raftsched.api.apply.schedule_reports import SCHEDULES_MAX
 from raftsched.api.health.problems import MAX_PER_KIND
@@ -20,9 +21,11 @@ from raftsched.node.auth_settings import AuthSettings
 from raftsched.state.results import SessionOpened
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ROLE_EDITOR, Grant
 from raftsched.v1.cluster_pb2 import HealthProblem
-from tests.unit.api.access.support import Teams
+from raftsched.v1.job_pb2 import CreateJobRequest
+from raftsched.v1.job_pb2_grpc import JobServiceStub
+from tests.unit.api.access.support import Teams, bearer
 from tests.unit.api.support import running_api
-from tests.waiting import eventually
+from tests.waiting import DEADLINE_S, eventually
 
 
 def registrar(*names: str, **settings: Any) -> Registrar:
@@ -73,13 +76,15 @@ async def test_level_4_refuses_the_role_and_postpones_an_initial_token(
     async with (
         running_api(tmp_path, level=levels.LEVEL_4, auth=AuthSettings(initial_grants=tuple(initial))) as api,
         Client([api.address], token=tokens["admin"]) as admin,
-        Client([api.address], token=tokens["application"], timeout_s=0.3) as application,
     ):
         await eventually(lambda: "token application does not exist yet" in caplog.text, "the node logs the reason")
         with pytest.raises(NodeTooOld, match=r"grant\.role"):
             await admin.create_token("app", Role.APPLICATION)
-        with pytest.raises(RaftschedError, match="level 4 lacks its role"):
-            await application.create("h")
+        # The SDK would retry until its deadline, which may cut off the last attempt.
+        with pytest.raises(AioRpcError, match="level 4 lacks its role"):
+            await JobServiceStub(api.channel).CreateJob(
+                CreateJobRequest(job={"handler": "h"}), metadata=bearer(tokens["application"]), timeout=DEADLINE_S
+            )
         api.core.apply(Command(set_level={"level": levels.LEVEL_5}))
         await eventually(lambda: api.core.machine.access.mode == ACCESS_MODE_ENFORCE, "the cluster enforces roles")
         assert api.core.machine.access.by_name.keys() == tokens.keys()
