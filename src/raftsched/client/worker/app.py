@@ -121,7 +121,7 @@ class Worker(TaskApp):
             seconds), or else the timeout of an assigned `client`, or else 5 seconds.
         max_jobs_per_process: Replaces a handler process (see `process=True`) after it has run this many attempts.
         max_memory: Replaces a handler process whose resident memory exceeds this size after an attempt. It is a text
-            such as "512MiB", or a number of bytes. A running attempt is never interrupted. Linux only.
+            such as "512MiB", or a number of bytes. A running attempt is never interrupted.
         stuck_after: A handler that still runs this long after it was stopped is logged as stuck. If every slot holds a
             handler that was stopped ten times as long ago, the worker ends with HandlersStuck.
     """
@@ -534,7 +534,9 @@ class Worker(TaskApp):
             if getattr(self, name) is not None and not self._handlers.any_in_process:
                 logger.warning("%s has no effect: no task or handler of this worker has process=True", name)
         if self.max_memory is not None and system.resident_bytes() is None:
-            logger.warning("max_memory has no effect on a system without /proc: use max_jobs_per_process")
+            logger.warning(
+                "max_memory has no effect where a process cannot read its own size: use max_jobs_per_process"
+            )
         if self._handlers.any_keeps_success_output and not self.keep_output:
             logger.warning("keep_success_output has no effect: this worker has keep_output=False")
 

@@ -9,7 +9,8 @@ UNITS = Path(__file__).parents[4] / "cluster" / "systemd"
 
 
 def service(name: str) -> Mapping[str, str]:
-    unit = ConfigParser(interpolation=None)
+    # systemd allows a key such as EnvironmentFile several times.
+    unit = ConfigParser(interpolation=None, strict=False)
     unit.read(UNITS / name)
     return unit["Service"]
 

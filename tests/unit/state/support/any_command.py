@@ -11,6 +11,7 @@ from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedules
 from raftsched.model.alerts import IMMEDIATE_KINDS
+from raftsched.model.errors import JobStateForbids
 from raftsched.model.grants import is_cluster_admin, token_hash
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done, SessionOpened
@@ -184,7 +185,14 @@ class AnyCommand(AnyOrder):
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:
         request = drawn_application(random.Random(seed), QUEUES[0])
-        for _, plan in plan_all(request, PlanContext.of(request, self.node.machine.view(), self.node.now_ms)):
+        try:
+            plans = plan_all(request, PlanContext.of(request, self.node.machine.view(), self.node.now_ms))
+        except JobStateForbids as refusal:
+            # `create_dependent` may have given a job of the application a downstream job outside it.
+            if "other jobs depend on this job" not in str(refusal):
+                raise
+            return
+        for _, plan in plans:
             if plan.writes:
                 self.node.do(plan.change)
 

@@ -80,6 +80,8 @@ class AnyOrder(RuleBasedStateMachine):
         self.uncommitted_from = 0
         self.states: dict[int, int] = {}
         self.succeeded: set[int] = set()
+        # The packed job id of every execution that has existed.
+        self.job_of: dict[int, bytes] = {}
         self.blocks: list[Leased] = []
         # Recurring job -> (first tick, milliseconds between ticks).
         self.series: dict[int, tuple[int, int]] = {}
@@ -261,11 +263,17 @@ class AnyOrder(RuleBasedStateMachine):
 
     @invariant()
     def states_change_by_the_table_and_an_accepted_completion_is_final(self) -> None:
-        found = {keys.unpack_id(key): value[rows.EXECUTION_STATUS] for key, value in self.node.table("executions")}
+        stored = {keys.unpack_id(key): value for key, value in self.node.table("executions")}
+        found = {execution: value[rows.EXECUTION_STATUS] for execution, value in stored.items()}
+        self.job_of |= {execution: value[rows.EXECUTION_JOB] for execution, value in stored.items()}
         for execution, state in found.items():
             assert state in REACHABLE[self.states.get(execution, int(PENDING))]
         self.states = found
-        assert all(found[execution] == SUCCEEDED for execution in self.succeeded)
+        for execution in self.succeeded:
+            if execution in found:
+                assert found[execution] == SUCCEEDED
+            else:
+                assert self.job_of[execution] not in dict(self.node.table("jobs")), "only its job's deletion removes it"
 
     @invariant()
     def every_tick_fired_once_or_is_recorded_as_skipped(self) -> None:
