@@ -8,6 +8,8 @@ as the read lasts.
 import threading
 import time
 
+from raftsched import system
+
 # A reader works for about this much CPU time between two pauses.
 SLICE_S = 0.0005
 # While other threads work, a pause lasts this many times as long as the slice before it.
@@ -18,6 +20,15 @@ _HANDOVER_S = 0.000_02
 _IDLE_S = 0.000_1
 # Readers pause one after another, so that many of them together take no larger share than one.
 _pausing = threading.Lock()
+
+
+def _replace_lock() -> None:
+    """The reader that held the lock during a fork does not exist in the child."""
+    global _pausing
+    _pausing = threading.Lock()
+
+
+system.register_at_fork(after_in_child=_replace_lock)
 
 
 class Pace:
