@@ -70,7 +70,8 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
     expect(batched_successes, "spawn_downstreams", lambda _context, met: sum(not tick_ms for *_, tick_ms in met) > 1)
     expect(FireAhead, "_pick", lambda ahead, scanned: ahead._dominant.intersection(scanned.lanes))
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
-    for seed in range(1, 6):
+    # Seed 2 usually reaches all four by itself.
+    for seed in (2, 1, 3, 4, 5):
         simulate(seed, settings=settings)
         if not missed:
             break
