@@ -35,19 +35,18 @@ class Pace:
     """Paces one read, on one thread. On an idle node, the read runs at nearly full speed."""
 
     def __init__(self) -> None:
-        # The CPU times of this thread and of all others when the slice began; None before the first slice.
-        self._began_s: tuple[float, float] | None = None
+        # The CPU times of this thread and of all others when the slice began.
+        self._began_s = _cpu_times_s()
 
     def give_way(self) -> None:
         """Pauses if the slice is used up. The reader calls it between any two short pieces of work."""
-        if self._began_s is not None:
-            own_s, others_s = self._began_s
-            if (worked_s := time.thread_time() - own_s) < SLICE_S:
-                return
-            time.sleep(_HANDOVER_S)
-            if _cpu_times_s()[1] - others_s >= _IDLE_S:
-                with _pausing:
-                    time.sleep(PAUSE_RATIO * worked_s)
+        own_s, others_s = self._began_s
+        if (worked_s := time.thread_time() - own_s) < SLICE_S:
+            return
+        time.sleep(_HANDOVER_S)
+        if _cpu_times_s()[1] - others_s >= _IDLE_S:
+            with _pausing:
+                time.sleep(PAUSE_RATIO * worked_s)
         self._began_s = _cpu_times_s()
 
 
