@@ -9,7 +9,7 @@ from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.jobs import listed_record, waiting_of_row
+from raftsched.state.queries.jobs import listed_record, waiting_of
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import contents, jobs
 from raftsched.store.environment import Store, View
@@ -106,6 +106,6 @@ class JobListing:
             job.payload_preview = contents.job_preview(view, job_id)
         if self._request.recent_runs:
             for run in recent_runs(view, record, self._request.recent_runs):
-                waiting = None if isinstance(run, SkippedRow) else waiting_of_row(view, *run)
+                waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
         return job

@@ -73,11 +73,6 @@ def counts_of(view: View, execution: int) -> Counts | None:
     return Counts.of(families.spawns(view, family.id)) if family and family.spawns else None
 
 
-def waiting_of(view: View, execution: int, row: rows.ExecutionRow) -> Wait | None:
-    """Returns the wait in which the execution is suspended. Without a timeout, its deadline is `families.NEVER_MS`."""
-    return families.wait_under(view, execution, row.token) if row.status == ExecutionState.SNOOZED else None
-
-
 def awaited_spawns(view: View, execution: int, wait: Wait) -> list[Spawn]:
     family = families.of_execution(view, execution)
     return families.spawns(view, family.id, wait.after_spawn, wait.through_spawn) if family else []

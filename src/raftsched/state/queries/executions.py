@@ -6,8 +6,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, NoResult
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.children import counts_of, parent_of, waiting_of
-from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.children import counts_of, parent_of
+from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
@@ -155,7 +155,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         children=counts_of(view, execution),
         journal=summary_of(view, execution),
         superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row),
-        waiting=waiting_of(view, execution, row),
+        waiting=waiting_of(view, execution, execution_row),
         job_key=key_rows.of_job(view, execution_row[rows.EXECUTION_JOB]).text if profile.has_key else "",
     )
 

@@ -223,8 +223,8 @@ def last_execution_row(view: View, job_row: bytes) -> bytes | None:
     return ExecutionReader(view).get(execution_key) if execution_key != keys.NO_EXECUTION else None
 
 
-def waiting_of_row(view: View, execution: int, execution_row: bytes) -> families.Wait | None:
-    """Returns the wait in which the execution is suspended. Only the row of a SNOOZED execution is decoded."""
+def waiting_of(view: View, execution: int, execution_row: bytes) -> families.Wait | None:
+    """Returns the wait in which the execution is suspended. Without a timeout, its deadline is `families.NEVER_MS`."""
     if execution_row[rows.EXECUTION_STATUS] != ExecutionState.SNOOZED:
         return None
     return families.wait_under(view, execution, rows.ExecutionRow.unpack(execution_row).token)
@@ -286,7 +286,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
         key=key.text,
         sends=key.sends,
-        last_waiting=waiting_of_row(view, row.last_execution, last_row) if last_row else None,
+        last_waiting=waiting_of(view, row.last_execution, last_row) if last_row else None,
         size_bytes=len(job_row) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )
 
