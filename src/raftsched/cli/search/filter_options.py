@@ -64,7 +64,9 @@ def _switch(flag: str, text: str) -> tuple[str, dict[str, Any]]:
 _SHARED: Options = {
     "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
     "text": _option("--text", None, "Match a part of the job's name, step, handler, key or payload, in any case."),
-    "payload_contains": _option("--payload-contains", None, "Match a part of the payload, such as order_id=4711."),
+    "payload_contains": _option(
+        "--payload-contains", None, "Match a part of the payload, such as order_id=4711, which also finds 47110."
+    ),
     "key": _option("--key", "KEY", "Match this job key."),
     "name_contains": _option("--search", None, "Match a part of the job's name only, in upper or lower case."),
     "search_steps": _switch("--search-steps", "Let --search match 'workflow / step' too. The list commands always do."),
