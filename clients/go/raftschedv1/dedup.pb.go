@@ -41,7 +41,11 @@ type ClaimRequest struct {
 	// From level 5 on, such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution's journal.
 	KeepWhileUnfinished bool `protobuf:"varint,6,opt,name=keep_while_unfinished,json=keepWhileUnfinished,proto3" json:"keep_while_unfinished,omitempty"`
 	// Only for a step, under a lease that has a journal. Since 0.5.0.
-	Step          *StepCall `protobuf:"bytes,7,opt,name=step,proto3" json:"step,omitempty"`
+	Step *StepCall `protobuf:"bytes,7,opt,name=step,proto3" json:"step,omitempty"`
+	// Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds
+	// the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has
+	// ended, as it has when it is a dead letter. Excludes keep_while_unfinished, and needs cluster level 5. Since 0.5.0.
+	RecordsStart  bool `protobuf:"varint,8,opt,name=records_start,json=recordsStart,proto3" json:"records_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,6 +127,13 @@ func (x *ClaimRequest) GetStep() *StepCall {
 		return x.Step
 	}
 	return nil
+}
+
+func (x *ClaimRequest) GetRecordsStart() bool {
+	if x != nil {
+		return x.RecordsStart
+	}
+	return false
 }
 
 type ClaimResponse struct {
@@ -534,7 +545,7 @@ var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\x86\x02\n" +
+	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xab\x02\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -542,7 +553,8 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\x04keep\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12!\n" +
 	"\fexecution_id\x18\x05 \x01(\x04R\vexecutionId\x122\n" +
 	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\x12*\n" +
-	"\x04step\x18\a \x01(\v2\x16.raftsched.v1.StepCallR\x04step\"\xd3\x01\n" +
+	"\x04step\x18\a \x01(\v2\x16.raftsched.v1.StepCallR\x04step\x12#\n" +
+	"\rrecords_start\x18\b \x01(\bR\frecordsStart\"\xd3\x01\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +

@@ -843,7 +843,7 @@ type Hello struct {
 	Worker string `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	// 0 opens a new session. Any other value joins the session that another stream of this worker opened.
 	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
-	// 1–64 queues.
+	// 1–64 queues. From cluster level 5 on, the list of a later stream replaces the session's queues.
 	Queues []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	// When joining a session: the cluster_id from the Welcome that opened it. A node of another cluster refuses the
 	// stream.

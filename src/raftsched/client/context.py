@@ -15,6 +15,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.children import Children
 from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
+from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.flows.run import Run
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -33,6 +34,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# The longest key of `claim_start`. The rest of a deduplication key's 200 characters is for the execution's id.
+_MAX_START_KEY_LENGTH = 150
+# How long the cluster keeps the record of a start at least. It extends that time until the execution has ended.
+_KEEP_START = timedelta(seconds=10)
 _event_lock = threading.Lock()
 _scan_json = json.JSONDecoder().raw_decode
 
@@ -174,6 +179,47 @@ class Context:
             token=self.token,
             keep=keep,
         )
+
+    def claim_start(self, key: str = "") -> bool:
+        """Records in the cluster that this execution has started its work, and says whether this lease is the first.
+
+            if not context.claim_start():
+                raise PermanentError("an earlier run may have sent the fax")
+            send_the_fax()
+
+        For one execution and `key`, the result is True under the first lease that asks, also if it asks again. It is
+        False under every later lease, such as that of a retry. A replayed dead letter is a new execution.
+
+        The call waits while the cluster is unavailable, unless the handler was stopped. Raises LeaseOver if the lease
+        has ended, NodeTooOld below cluster level 5, and InvalidField for a key of more than 150 characters.
+        """
+        calls = BlockingCalls(self._calls)
+        return calls.wait(self._claim_start(calls, key))
+
+    async def claim_start_async(self, key: str = "") -> bool:
+        """The awaitable form of `claim_start`."""
+        return await self._claim_start(self._calls, key)
+
+    async def _claim_start(self, calls: Calls, key: str) -> bool:
+        if not isinstance(key, str) or len(key) > _MAX_START_KEY_LENGTH:
+            raise InvalidField(f"must be a string of at most {_MAX_START_KEY_LENGTH} characters", field="key")
+        execution_id, token = self.execution_id, self.token
+        claim = partial(
+            Client.claim_key,
+            key=f"{execution_id}/start/{key}",
+            namespace=self.namespace,
+            execution_id=execution_id,
+            token=token,
+            keep=_KEEP_START,
+            records_start=True,
+        )
+        while True:
+            try:
+                return (await calls.ask(claim)).owner_token == token
+            except RaftschedError as error:
+                # The claim may have been stored. If the handler gave up now, no lease would ever do the work.
+                if not error.retryable or self.stop_reason is not None:
+                    raise
 
     @overload
     def spawn(self, jobs: "Iterable[TaskCall[R]]", key: str = "") -> Children[R]: ...

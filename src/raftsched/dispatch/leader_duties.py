@@ -1,6 +1,7 @@
 """Proposes the commands that only the leader proposes.
 
-* LeaderStarted, after an election, gives workers a grace period to reconnect before their sessions may expire.
+* LeaderStarted gives workers a grace period to reconnect before their sessions may expire. It follows an election, and
+  a time for which the leader was frozen.
 * Tick processes the sessions and other deadlines that have expired. It is unrelated to the ticks of schedules.
 * AssignShards distributes the shards of the due index among the nodes.
 
@@ -40,7 +41,7 @@ class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
 
 
 class LeaderDuties:
-    """Call `lead` when this node wins an election, and then `poll` for as long as it leads.
+    """Call `lead` when this node wins an election or was frozen as leader, and then `poll` for as long as it leads.
 
     It is used only on the core thread. Invariant: nothing else is proposed until this term's LeaderStarted is applied.
     """

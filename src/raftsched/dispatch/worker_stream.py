@@ -248,6 +248,7 @@ class WorkerStream:
                 self.send(worker_pb2.ServerMessage(session_lost=lost))
                 self.end()
                 return False
+            await self._set_queues(hello.session, hello.queues)
             self.session = hello.session
         else:
             self.session = await self._open_session(hello)
@@ -311,6 +312,17 @@ class WorkerStream:
             return
         restrict = command_pb2.RestrictSession(session=session, namespace=grant.namespace)
         if isinstance(result := await self._core.submit(command_pb2.Command(restrict_session=restrict)), Rejected):
+            raise result.error
+
+    async def _set_queues(self, session: int, queues: Sequence[str]) -> None:
+        """Stores the queues of a later Hello, if they have changed. Below level 5, a session keeps its first queues."""
+        row = self._core.machine.sessions.get(session)
+        if row is None or set(row.queues) == set(queues) or not self._reports.allows_queue_changes:
+            return
+        change = command_pb2.SetSessionQueues(session=session, queues=queues)
+        async with self._hub.admission:
+            result = await self._core.submit(command_pb2.Command(set_session_queues=change))
+        if isinstance(result, Rejected):
             raise result.error
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:

@@ -112,6 +112,10 @@ class Engine:
         self._led_term = 0
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
+        # When the engine last ran, and the gap from which it counts as frozen: the longest sleep, and then the time in
+        # which every worker sends a heartbeat.
+        self._ran_s = self.clock.monotonic()
+        self._frozen_after_s = LONGEST_WAIT_S + config.session_ttl_ms / 1000 / 4
         config.data_dir.mkdir(parents=True, exist_ok=True)
         corruption_note.raise_if_present(config.data_dir)
         self.store = self._store_type(config.data_dir / "state")
@@ -247,6 +251,7 @@ class Engine:
             self._check_for_corruption()
         if self._diverged:
             return LONGEST_WAIT_S
+        self._check_for_freeze()
         # A round begins before the replica's tick, and so shares an entry with the calls that have just arrived.
         waits: list[float | None] = [self.rounds.poll()]
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
@@ -267,6 +272,14 @@ class Engine:
         is_due = self._pending.proposals > proposals
         return 0.0 if is_due else min(wait for wait in waits if wait is not None)
 
+    def _check_for_freeze(self) -> None:
+        """Gives workers a new leader's grace period if this leader was frozen, and so could renew no session."""
+        now_s = self.clock.monotonic()
+        gap_s, self._ran_s = now_s - self._ran_s, now_s
+        if gap_s > self._frozen_after_s and self.replica.is_leader and self.replica.term == self._led_term:
+            logger.warning("this leader did not run for %.1f s: workers get time to renew their sessions", gap_s)
+            self._duties.lead(self._led_term)
+
     def _do_chores(self, now_s: float) -> float:
         """Runs the periodic checks and the leader's loops. Returns the seconds until they are due again."""
         if self.disk_watch.poll(self.replica.membership.voters, now_s):
@@ -285,7 +298,10 @@ class Engine:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
             late_ms = late_ms if self.machine.level >= levels.OVERLOAD_GRACE else 0
-            waits += self._bulk_loop.poll(now_s), self._duties.poll(self._live_nodes(now_s), late_ms)
+            waits.append(self._bulk_loop.poll(now_s))
+            # The freeze may have begun within this poll, and the duties are about to expire sessions.
+            self._check_for_freeze()
+            waits.append(self._duties.poll(self._live_nodes(now_s), late_ms))
             waits.append(self._eviction.poll(now_s))
             self._notes.budget = self._eviction.status
         self._forecast_disk(now_s)

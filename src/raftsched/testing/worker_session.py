@@ -32,11 +32,11 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def has_ready(node: LocalNode, worker: Worker) -> bool:
-    """Whether the worker's queues have ready executions.
+    """Whether the worker's queues have ready executions, and the worker is not paused.
 
     The worker may still get none: they may be throttled by a limit, or need handlers that it lacks.
     """
-    return any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
+    return worker.concurrency > 0 and any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
 
 
 class _Relayed(HandlerRegistry):

@@ -10,7 +10,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished", "step")
+    __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished", "step", "records_start")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class ClaimRequest(_message.Message):
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_START_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
@@ -25,7 +26,8 @@ class ClaimRequest(_message.Message):
     execution_id: int
     keep_while_unfinished: bool
     step: _child_pb2.StepCall
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
+    records_start: bool
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("claimed", "completed", "result", "owner_token", "expire_time", "index")

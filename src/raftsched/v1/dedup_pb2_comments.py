@@ -10,6 +10,7 @@ COMMENTS = {
     'raftsched.v1.ClaimRequest.keep': 'How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.',
     'raftsched.v1.ClaimRequest.keep_while_unfinished': 'Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be replayed. Needs cluster level 4. From level 5 on, such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution\'s journal.',
     'raftsched.v1.ClaimRequest.step': 'Only for a step, under a lease that has a journal. Since 0.5.0.',
+    'raftsched.v1.ClaimRequest.records_start': 'Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has ended, as it has when it is a dead letter. Excludes keep_while_unfinished, and needs cluster level 5. Since 0.5.0.',
     'raftsched.v1.ClaimResponse.completed': 'Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns the key.',
     'raftsched.v1.CompleteRequest.result': 'Up to 64 KiB.',
     'raftsched.v1.CompleteRequest.step': 'Set exactly if the claim has set it. Since 0.5.0.',

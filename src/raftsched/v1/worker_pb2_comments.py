@@ -22,7 +22,7 @@ COMMENTS = {
     'raftsched.v1.NodeExchange.interval_ms': "The exchange interval: the time that the worker should leave between two exchanges on this stream, until a later message changes it. It grows with the node's load, up to 2,000. It is 0 only while the node has little to do.",
     'raftsched.v1.Hello.worker': "The worker's name, which is shown to operators; 1–200 characters.",
     'raftsched.v1.Hello.session': '0 opens a new session. Any other value joins the session that another stream of this worker opened.',
-    'raftsched.v1.Hello.queues': '1–64 queues.',
+    'raftsched.v1.Hello.queues': "1–64 queues. From cluster level 5 on, the list of a later stream replaces the session's queues.",
     'raftsched.v1.Hello.cluster_id': 'When joining a session: the cluster_id from the Welcome that opened it. A node of another cluster refuses the stream.',
     'raftsched.v1.Hello.handlers': "The worker's handlers, up to 10,000. The session is leased only executions for these handlers; an empty list means any handler. A later stream of the session may add handlers. A cluster at level 1 ignores the list, so report the executions that the worker cannot run with Failure.snooze.",
     'raftsched.v1.Hello.sends_receipts': "True if the worker honours LeaseBatch.wants_receipt. The node then adapts the size of batches to the connection's bandwidth.",

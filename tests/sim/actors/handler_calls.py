@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import ExecutionNotFound, KeyNotOwned, LeaseOver, NoResult, RaftschedError
+from raftsched.model.errors import ExecutionNotFound, KeyNotOwned, LeaseOver, NodeTooOld, NoResult, RaftschedError
 from raftsched.v1 import dedup_pb2, execution_pb2, job_pb2
 from tests.sim.actors.worker_state import LeasedExecution
 from tests.sim.checks.dedup_watch import Done
@@ -103,6 +103,23 @@ class HandlerCalls:
             else:
                 self._ledger.count("keys done before" if found.response.completed else "keys of others")
                 then(found.response.completed)
+
+        self.call("claim", request, on_response)
+
+    def claim_start(self, leased: LeasedExecution) -> None:
+        """Records the execution's start, with the shortest `keep`, so that the cluster has to extend it."""
+        execution = leased.execution
+        request = dedup_pb2.ClaimRequest(
+            key=f"{execution}/start/", token=leased.token, execution_id=execution, records_start=True
+        )
+        request.keep.FromSeconds(1)
+
+        def on_response(found: CallResult) -> None:
+            if found.response is not None:
+                self._ledger.count("starts recorded" if found.response.claimed else "starts found")
+                self._ledger.keys.confirm_start(execution, found.response.owner_token)
+            elif found.error is not None and not isinstance(found.error, NodeTooOld):
+                self._refused(found.error, LeaseOver)
 
         self.call("claim", request, on_response)
 

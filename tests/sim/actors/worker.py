@@ -216,6 +216,9 @@ class SimWorker:
             self._opening = stream
             self._opened_us = self._timeline.now_us
         hello = worker_pb2.Hello(worker=self.token or f"w{self.number}", session=self.session, queues=[QUEUE])
+        if self.session % 4 == 3 and node.number % 2 and not self.token:
+            # Such a session's queues change with its streams.
+            hello.queues.append("spare")
         hello.uses_exchanges = self._uses_exchanges
         self._send(stream, worker_pb2.WorkerMessage(hello=hello))
 
@@ -509,6 +512,8 @@ class SimWorker:
         self._timeline.note("runs", self.number, (leased.key, leased.execution, leased.token), show=False)
         if leased.upstreams:
             self._handler_calls.read_upstream(leased)
+        if leased.execution % 8 == 0:
+            self._handler_calls.claim_start(leased)
         if leased.handler == ONCE:
             self._handler_calls.do_once(leased, partial(self._done_once, leased))
             return

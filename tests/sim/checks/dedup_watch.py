@@ -23,9 +23,15 @@ class Done:
 
 @dataclass(slots=True)
 class KeyBook:
-    """The latest confirmed completion of each dedup key."""
+    """The latest confirmed completion of each dedup key, and the token that owns each execution's start record."""
 
     done: dict[str, Done] = field(default_factory=dict)
+    started: dict[int, int] = field(default_factory=dict)
+
+    def confirm_start(self, execution: int, owner_token: int) -> None:
+        """Records the response to a claim with `records_start`. Raises Violation if the owner has changed."""
+        if (first := self.started.setdefault(execution, owner_token)) != owner_token:
+            raise Violation(f"execution {execution} was started by {first}, and again by {owner_token}")
 
     def confirm(self, key: str, new: Done) -> None:
         """Records a completion. Raises Violation if another lease had certainly completed the key, and it had not

@@ -137,3 +137,7 @@ def leak_a_printing_thread(context: Context, _payload: bytes) -> None:
 
     _left_behind.append(threading.Thread(target=contextvars.copy_context().run, args=(talk,)))
     _left_behind[0].start()
+
+
+def claim_start_twice(context: Context, _payload: bytes) -> list[bool]:
+    return [context.claim_start(), context.claim_start()]

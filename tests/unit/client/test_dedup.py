@@ -18,6 +18,7 @@ from raftsched.client import (
     DependencyRule,
     Execution,
     ExecutionState,
+    InvalidField,
     JobSpec,
     KeyBusy,
     KeyClaim,
@@ -315,3 +316,36 @@ async def test_processes_and_threads_claim_keys_and_read_upstream_results(node: 
         done = await finished(client, (await client.get_by_name(queue)).id)
         assert [attempt.error_class for attempt in done.attempts] == ["ConnectionError", ""]
         assert await client.get_result(done.id) == b'["abab", "NO_RESULT"]'
+
+
+async def test_only_the_first_lease_of_an_execution_claims_its_start(node: str) -> None:
+    seen: list[tuple[bool, ...]] = []
+    contexts: list[Context] = []
+
+    async def fax(context: Context, _payload: bytes) -> None:
+        contexts.append(context)
+        keys = ("", "", f"attempt {context.attempt}")
+        seen.append(tuple(await asyncio.gather(*map(context.claim_start_async, keys))))
+        raise OSError("no paper")
+
+    async with running(node, "starts", fax=fax) as client:
+        retry = RetryPolicy(max_attempts=2, initial_backoff=timedelta(milliseconds=1))
+        job = await client.create("fax", queue="starts", retry=retry)
+        dead = await finished(client, job.id, ExecutionState.DEAD_LETTER)
+        await client.replay([dead.id])
+        await eventually(lambda: len(seen) == 4)
+        assert seen == 2 * [(True, True, True), (False, False, True)]
+        with pytest.raises(LeaseOver):
+            await contexts[0].claim_start_async()
+        with pytest.raises(InvalidField, match="150"):
+            await contexts[0].claim_start_async("k" * 151)
+
+
+async def test_a_handler_in_a_thread_or_a_process_claims_its_start(node: str) -> None:
+    worker = Worker([node], queues=["blocking-starts"])
+    worker.handler("thread")(handlers_for_processes.claim_start_twice)
+    worker.handler("process", process=True)(handlers_for_processes.claim_start_twice)
+    async with Client([node]) as client, serving(worker):
+        for handler in worker.handler_names:
+            job = await client.create(handler, queue="blocking-starts")
+            assert await client.wait_value(job.id) == [True, True]

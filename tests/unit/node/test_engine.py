@@ -227,3 +227,27 @@ def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_p
     while not granted:
         assert engine.poll() == 0 or not len(engine.replica._queue)
     engine.close(commit=True)
+
+
+def test_a_leader_that_was_frozen_gives_workers_time_to_renew_their_sessions(tmp_path: Path) -> None:
+    class Clock(SystemClock):
+        later_s = 0
+
+        def monotonic(self) -> float:
+            return super().monotonic() + Clock.later_s
+
+        def wall_ms(self) -> int:
+            return super().wall_ms() + 1_000 * Clock.later_s
+
+    engine = open_engine(tmp_path, clock_type=Clock)
+    run_until(engine, lambda: engine.replica.is_leader)
+    opening = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=10_000)
+    result_of(engine, command_pb2.Command(open_session=opening))
+    Clock.later_s = 300
+    while engine.machine.sessions:
+        assert Clock.later_s < 320
+        for _ in range(2):
+            result_of(engine, command_pb2.Command(tick=command_pb2.Tick()))
+        Clock.later_s += 1
+    assert Clock.later_s > 305
+    engine.close(commit=True)

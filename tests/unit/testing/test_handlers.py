@@ -267,3 +267,28 @@ def test_a_failure_of_the_node_reaches_the_test(
     cluster.client.create("break")
     with pytest.raises(OSError, match="the disk is broken"):
         cluster.run_until_idle()
+
+
+def test_only_the_first_run_claims_its_start(app: Worker, cluster: LocalCluster) -> None:
+    claimed = []
+
+    @app.handler("fax")
+    def fax(context: Context) -> None:
+        claimed.append(context.claim_start())
+        if claimed[-1]:
+            raise Snooze(timedelta(days=2))
+
+    cluster.add_worker(app)
+    cluster.client.create("fax")
+    cluster.advance(timedelta(days=3))
+    assert claimed == [True, False]
+
+
+def test_a_worker_follows_its_reconfiguration(app: Worker, cluster: LocalCluster) -> None:
+    app.handler("any")(lambda _context: None)
+    cluster.add_worker(app)
+    cluster.client.create("any", queue="later")
+    app.reconfigure(queues=["later"], concurrency=0)
+    assert cluster.run_until_idle() == []
+    app.reconfigure(concurrency=1)
+    assert len(cluster.run_until_idle()) == 1

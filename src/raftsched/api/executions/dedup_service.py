@@ -71,8 +71,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
     async def _level_for(self, claims: Sequence[dedup_pb2.ClaimRequest], context: RpcContext) -> int:
         """Catches up before a claim is refused for the level, since a node with a replaced disk starts at level 1."""
-        is_too_low = self._gate.core.machine.level < levels.DEDUP_WHILE_UNFINISHED
-        if is_too_low and any(claim.keep_while_unfinished for claim in claims):
+        level = self._gate.core.machine.level
+        if (level < levels.DEDUP_WHILE_UNFINISHED and any(claim.keep_while_unfinished for claim in claims)) or (
+            level < levels.START_RECORDS and any(claim.records_start for claim in claims)
+        ):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         return self._gate.core.machine.level
 
@@ -127,6 +129,8 @@ def _claim_command(
         )
     if is_kept := request.keep_while_unfinished:
         levels.require(levels.DEDUP_WHILE_UNFINISHED, level, field="keep_while_unfinished")
+    if records_start := request.records_start:
+        levels.require(levels.START_RECORDS, level, field="records_start")
     step = request.step if request.HasField("step") else None
     return make(
         namespace=namespace,
@@ -136,6 +140,7 @@ def _claim_command(
         keep_ms=keep_ms,
         keep_while_unfinished=is_kept,
         step=step,
+        records_start=records_start,
     )
 
 

@@ -26,6 +26,7 @@ class KeyCalls(ClientPart):
         namespace: str = "",
         keep: timedelta | float | None = None,
         keep_while_unfinished: bool = False,
+        records_start: bool = False,
     ) -> KeyClaim:
         """Claims a deduplication key for the attempt with this execution id and fencing token. Safe to repeat.
 
@@ -35,6 +36,9 @@ class KeyCalls(ClientPart):
 
         With `keep_while_unfinished`, the key also stays while the execution is unfinished or can be replayed. That
         needs cluster level 4.
+
+        With `records_start`, the claim also completes the key, which stays until the execution has ended. That needs
+        cluster level 5; see `Context.claim_start`.
         """
         request = build(
             dedup_pb2.ClaimRequest,
@@ -45,6 +49,8 @@ class KeyCalls(ClientPart):
         )
         if keep_while_unfinished:
             request.keep_while_unfinished = True
+        if records_start:
+            request.records_start = True
         if keep is not None:
             set_duration(request.keep, keep, "keep")
         response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)

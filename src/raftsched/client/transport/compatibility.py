@@ -96,6 +96,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.ExecutionFilter.parent_job_id": NewField("0.4.0"),
     "raftsched.v1.ClaimRequest.keep_while_unfinished": NewField("0.4.0"),
     "raftsched.v1.ClaimRequest.step": NewField("0.5.0"),
+    "raftsched.v1.ClaimRequest.records_start": NewField("0.5.0"),
     "raftsched.v1.CompleteRequest.step": NewField("0.5.0"),
     "raftsched.v1.SpawnChildrenRequest.concurrent": NewField("0.5.0"),
     "raftsched.v1.CheckWaitRequest.other_signals": NewField("0.5.0"),

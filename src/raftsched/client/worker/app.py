@@ -9,9 +9,10 @@ import contextlib
 import contextvars
 import logging
 import os
+import re
 import socket
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -52,6 +53,9 @@ H = TypeVar("H", bound=Hook)
 M = TypeVar("M", bound=Middleware)
 
 _DEFAULT_QUEUES = ("default",)
+# The queues that a node accepts in a Hello; see worker.proto.
+_QUEUE = re.compile(r"[a-z0-9._-]{1,63}")
+_MAX_QUEUES = 64
 # At exit, `run` waits this long for calls that coroutines started with `asyncio.to_thread` or `run_in_executor`.
 _THREADS_TIMEOUT_S = 2.0
 # At exit, `run` waits this long for cancelled asyncio tasks to finish.
@@ -89,8 +93,8 @@ class Worker(TaskApp):
         if __name__ == "__main__":
             app.run()
 
-    The attributes of the same names as the arguments may be changed until the worker starts serving. An invalid setting
-    raises InvalidField, from the constructor or from `serve`.
+    The attributes of the same names as the arguments may be changed until the worker starts serving. Afterwards, use
+    `reconfigure`. An invalid setting raises InvalidField, from the constructor or from `serve`.
 
     Args:
         addresses: The nodes, as "host:port". The worker connects to all of them, and works as long as one of them can
@@ -124,6 +128,9 @@ class Worker(TaskApp):
             such as "512MiB", or a number of bytes. A running attempt is never interrupted.
         stuck_after: A handler that still runs this long after it was stopped is logged as stuck. If every slot holds a
             handler that was stopped ten times as long ago, the worker ends with HandlersStuck.
+        stop_on_lapse: Whether running handlers are stopped when the worker cannot renew its session in time. With
+            False, they outlast an outage of the cluster, and stop only if the cluster reports their leases as lost. But
+            a worker that is cut off from a working cluster then runs them while another worker runs them again.
     """
 
     def __init__(
@@ -145,6 +152,7 @@ class Worker(TaskApp):
         max_jobs_per_process: int | None = None,
         max_memory: int | str | None = None,
         stuck_after: timedelta | float = DEFAULT_STUCK_AFTER_S,
+        stop_on_lapse: bool = True,
     ) -> None:
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
         self.queues = queues
@@ -156,6 +164,9 @@ class Worker(TaskApp):
         self.max_jobs_per_process = max_jobs_per_process
         self.max_memory = max_memory
         self.stuck_after = stuck_after
+        self.stop_on_lapse = stop_on_lapse
+        # Whether `reconfigure` has ever paused the worker. Only then is a `concurrency` of 0 valid.
+        self._was_paused = False
         self._check_settings()
         # The default value of `queues`; None if the application passed its own. While `queues` is still this very
         # object, the application has not chosen any queues, and each new task adds its queue to both attributes.
@@ -424,6 +435,7 @@ class Worker(TaskApp):
                 stuck_after_s=as_duration(self.stuck_after, "stuck_after").total_seconds(),
                 credentials=credentials,
                 token=self.token,
+                stop_on_lapse=self.stop_on_lapse,
             )
         install_execution_log_filter()
         reaper = asyncio.create_task(reap_orphans())
@@ -455,6 +467,34 @@ class Worker(TaskApp):
             event.set()
         else:
             loop.call_soon_threadsafe(event.set)
+
+    def reconfigure(self, *, queues: Sequence[str] | None = None, concurrency: int | None = None) -> None:
+        """Changes the given settings, before or while the worker serves. Any thread may call this.
+
+        Running handlers always continue. Raises InvalidField for an invalid value, and then changes nothing.
+
+        Args:
+            queues: The queues to serve from now on. The worker reconnects, and keeps its session. An execution of a
+                removed queue may still start, if it was on its way to the worker.
+            concurrency: The new maximum of running handlers; changing it is cheap. 0 pauses the worker: it stays
+                registered, but takes no work, and releases the executions that have not started.
+        """
+        if concurrency is not None and (type(concurrency) is not int or concurrency < 0):
+            raise InvalidField(f"{concurrency!r} is not a positive integer, or 0 to pause", field="concurrency")
+        if queues is not None:
+            self.queues, self._implicit_queues = _servable_queues(queues), None
+        if concurrency is not None:
+            self._was_paused |= not concurrency
+            self.concurrency = concurrency
+        # The context is empty, because the caller may be a handler, whose execution the link's timers must not inherit.
+        if (loop := self._loop) is not None and loop is asyncio._get_running_loop():
+            contextvars.Context().run(self._reconfigure_link)
+        elif loop is not None:
+            loop.call_soon_threadsafe(self._reconfigure_link, context=contextvars.Context())
+
+    def _reconfigure_link(self) -> None:
+        if self._link is not None:
+            self._link.reconfigure(self.queues, self.concurrency)
 
     def _add_task(
         self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool
@@ -519,7 +559,9 @@ class Worker(TaskApp):
         require(self.namespace, str, "namespace")
         require(self.application, str, "application")
         require(self.name, str, "name")
-        _check_count(self.concurrency, "concurrency")
+        require(self.stop_on_lapse, bool, "stop_on_lapse")
+        if not (self._was_paused and self.concurrency == 0):
+            _check_count(self.concurrency, "concurrency")
         _check_count(self.processes or 1, "processes")
         _check_count(self.prefetch_limit, "prefetch_limit")
         if self.max_jobs_per_process is not None:
@@ -588,6 +630,17 @@ def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:
     if isinstance(queues, str):
         raise InvalidField(f"must be a sequence of names, such as [{queues!r}]", field="queues")
     return tuple(queues)
+
+
+def _servable_queues(queues: Sequence[str]) -> tuple[str, ...]:
+    """Like `_checked_queues`, but also refuses what a node would refuse, since that would end a serving worker."""
+    names = _checked_queues(queues) if isinstance(queues, Iterable) else ()
+    if not 1 <= len(names) <= _MAX_QUEUES:
+        raise InvalidField(f"must be a sequence of 1–{_MAX_QUEUES} names", field="queues")
+    for name in names:
+        if not isinstance(name, str) or not _QUEUE.fullmatch(name):
+            raise InvalidField(f"{name!r} is not 1–63 characters of a–z, 0–9, . _ and -", field="queues")
+    return names
 
 
 def _checked_grace(grace: timedelta | float) -> timedelta:

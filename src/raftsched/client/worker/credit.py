@@ -46,7 +46,7 @@ class CreditPolicy:
 
     def __init__(self, *, concurrency: int, limit: int, clock: Callable[[], float] = time.monotonic) -> None:
         self._concurrency = concurrency
-        self._limit = max(limit, concurrency)
+        self._limit = limit
         self._clock = clock
         # The totals that `observe` got when a handler had last finished, and the time of that call.
         self._finished = 0
@@ -69,6 +69,11 @@ class CreditPolicy:
     def mean_handler_s(self) -> float:
         """The slot time that a recent handler has taken on average; 0 if it is unknown."""
         return self._samples_s / self._samples if self._samples else 0.0
+
+    def set_concurrency(self, concurrency: int) -> None:
+        """Changes the number of slots, and keeps what is known about the handlers."""
+        self._concurrency = concurrency
+        self._lowered = min(self._lowered, concurrency)
 
     def observe(self, finished: int, occupied_s: float) -> None:
         """Takes the running totals `RunnerPool.finished` and `RunnerPool.occupied_s`."""
@@ -114,7 +119,7 @@ class CreditPolicy:
         # A slot that becomes free just after an exchange waits for the Confirm, the interval, and then the lease.
         cover_s = min(max(_COVER_MARGIN * (interval_s + 2 * confirm_s), _MIN_COVER_S), _WAIT_SHARE * wait_s)
         prefetch = min(math.ceil(self._concurrency / mean_s * cover_s), int(self._recent))
-        return min(self._limit, slots + prefetch)
+        return min(max(self._limit, self._concurrency), slots + prefetch)
 
 
 @dataclass(slots=True)

@@ -1,8 +1,9 @@
 """Coordinates a serving worker: its streams to all nodes, its session, its heartbeats and its credit.
 
 The *session* is the worker's registration with the cluster. Heartbeats renew it, and all leases end with it. It
-*lapses* when it is about to expire, and the worker then stops its handlers. *Credit* is the number of executions that
-the worker allows the nodes to send. The *target* (credit.py) is how many it should have leased or requested in total.
+*lapses* when it is about to expire, and by default the worker then stops its handlers. *Credit* is the number of
+executions that the worker allows the nodes to send. The *target* (credit.py) is how many it should have leased or
+requested in total.
 
 Results and credit go through one stream, the *home*, in exchanges that its node paces (exchanges.py).
 
@@ -63,8 +64,8 @@ class Link:
 
     Invariant: there is at most one session at a time. A message from a stream that joined another session is ignored.
 
-    Invariant: no credit is granted without a session, while the session has lapsed, or during a drain. A grant never
-    raises the unfinished executions plus the outstanding credit above the target (see credit.py).
+    Invariant: no credit is granted without a session, while the session has lapsed, or during a pause or a drain. A
+    grant never raises the unfinished executions plus the outstanding credit above the target (see credit.py).
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class Link:
         stuck_after_s: float,
         credentials: grpc.ChannelCredentials | None,
         token: str | None = None,
+        stop_on_lapse: bool = True,
     ) -> None:
         # None before the first Welcome, and from the loss of a session until the next Welcome.
         self.session: Session | None = None
@@ -94,8 +96,10 @@ class Link:
         self.counts = ResultCounts()
         # Resolves to the first fatal error. `Worker.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
-        # The effective concurrency. If every handler needs a process, the process limit bounds it too.
-        self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
+        # The effective concurrency. If every handler needs a process, the process limit bounds it too. It is 0 while
+        # the worker is paused.
+        self._slots = _slots_for(concurrency, processes, handlers)
+        self._stop_on_lapse = stop_on_lapse
         self.pool = RunnerPool(
             concurrency=concurrency,
             processes=processes,
@@ -152,6 +156,22 @@ class Link:
         self._stream_tasks = {stream: self._start_task(stream.run()) for stream in self._streams}
         self._maintenance_task = self._start_task(self._maintain())
         self._loop_watch = LoopWatch(self.pool, session=lambda: self.session, lapse=self._lapse)
+
+    def reconfigure(self, queues: Sequence[str], concurrency: int) -> None:
+        """Applies the worker's current settings. Running handlers continue. It does nothing once a drain has begun."""
+        if self._draining:
+            return
+        self._slots = self._stalls.slots = _slots_for(concurrency, self._processes, self._handlers)
+        self._policy.set_concurrency(self._slots)
+        self.pool.set_concurrency(concurrency, self._slots)
+        drops_queue = not set(self.queues) <= set(queues)
+        if drops_queue or not concurrency:
+            self._release_prefetched()
+        else:
+            self._withdraw_surplus_credit()
+        self.queues = tuple(queues)
+        self._announce_new_handlers()
+        self._plan_exchange()
 
     async def wait_for_session(self) -> int:
         """Returns the id of the session, once there is one."""
@@ -249,6 +269,7 @@ class Link:
                 on_ready=self._plan_exchange,
                 counts=self.counts,
                 calls=self._calls,
+                stop_on_lapse=self._stop_on_lapse,
             )
             self._opened.set()
         elif welcome.session != self.session.id:
@@ -285,8 +306,8 @@ class Link:
         if kind == "lease_batch":
             stream.note_response()
             stream.credit.receive(len(message.lease_batch.execution_ids))
-            if self._draining:
-                session.release(message.lease_batch.token, message.lease_batch.execution_ids)
+            if self._draining or not self._slots:
+                session.decline(message.lease_batch)
             elif (block := session.take(message.lease_batch, stream.settings)) is not None:
                 self._policy.leased(block.shortest_run_timeout_ms)
                 self._stalls.start()
@@ -464,7 +485,8 @@ class Link:
 
     def _may_grant(self, session: Session) -> bool:
         buffer = session.ack_buffer
-        return not (session.lapsed or self._draining or buffer.is_backed_up or buffer.unconfirmed > _MAX_UNCONFIRMED)
+        takes_work = self._slots > 0 and not session.lapsed and not self._draining
+        return takes_work and not buffer.is_backed_up and buffer.unconfirmed <= _MAX_UNCONFIRMED
 
     def _credit_to_send(self, session: Session, home: NodeStream) -> int:
         """Returns how much credit the worker can grant, or 0 if that can wait for the next results."""
@@ -513,20 +535,35 @@ class Link:
             if stream.usable and stream.credit.outstanding:
                 stream.send(stream.credit.change(0))
 
+    def _withdraw_surplus_credit(self) -> None:
+        """Lowers the unused credit to the target. The home's credit goes first."""
+        if self.session is None or self._home is None:
+            return
+        surplus = self.pool.unfinished + self._outstanding() - self._target(self.session, self._home)
+        for stream in (self._home, *self._streams):
+            credit = stream.credit
+            if stream.usable and (count := min(surplus, credit.outstanding)) > 0:
+                surplus -= count
+                stream.send(credit.change(credit.outstanding - count, prefetch=max(0, credit.prefetch - count)))
+
     def _stop_prefetching(self) -> int:
+        """Like `_release_prefetched`, and lets the target grow again from the number of slots."""
+        self._policy.observe(self.pool.finished, self.pool.occupied_s())
+        self._policy.reset()
+        return self._release_prefetched()
+
+    def _release_prefetched(self) -> int:
         """Releases all unstarted executions, and returns their number.
 
         The credit is withdrawn first, or they would come back to this worker.
         """
-        self._policy.observe(self.pool.finished, self.pool.occupied_s())
-        self._policy.reset()
         self._withdraw_credit()
         return 0 if self.session is None else self.session.release_unstarted()
 
     def _announce_new_handlers(self) -> None:
-        """Reconnects all streams if handlers or queues were added since the last call.
+        """Reconnects all streams if handlers were added or the queues have changed since the last call.
 
-        A node learns a worker's handlers only from the Hello at the start of a stream.
+        A node learns a worker's handlers and queues only from the Hello at the start of a stream.
         """
         if self._announced != (current := (len(self._handlers), self.queues)):
             self._announced, self._handlers_changed_s = current, time.monotonic()
@@ -644,3 +681,7 @@ class Link:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_GOODBYE_TIMEOUT_S):
                 await stream.wait_ended()
+
+
+def _slots_for(concurrency: int, processes: int, handlers: HandlerRegistry) -> int:
+    return min(concurrency, processes) if handlers.all_in_processes else concurrency

@@ -31,7 +31,7 @@ class LoopWatch:
 
     If the loop does not respond before `Session.stop_at_s`, which is shortly before the session can expire, the thread
     stops the handlers in threads and processes. It also schedules `lapse(session)`, which stops the remaining handlers
-    once the loop is unblocked.
+    once the loop is unblocked. Without `Session.stop_on_lapse`, no handler is stopped.
 
     The thread only reads the session. It changes the pool only through `stop_off_loop_handlers`, and through `blame`,
     which makes the attempt that blocked the loop fail if it is leased to this worker again.
@@ -81,13 +81,14 @@ class LoopWatch:
         where = self._format_loop_stack()
         if blocker is not None and self._pool.attempt_on_loop(self._loop) == blocker:
             self._pool.blame(blocker, where)
-        self._pool.stop_off_loop_handlers(StopReason.LEASE_LOST)
+        if session.stop_on_lapse:
+            self._pool.stop_off_loop_handlers(StopReason.LEASE_LOST)
         self._loop.call_soon_threadsafe(self._lapse, session)
         # Log last, because the loop may be stuck inside a logging call and hold the logging lock.
         logger.error(
-            "the event loop is blocked, so session %d cannot be renewed: stopping the handlers in threads and"
-            " processes. The loop is blocked at:\n%s",
+            "the event loop is blocked, so session %d cannot be renewed%s. The loop is blocked at:\n%s",
             session.id,
+            ": stopping the handlers in threads and processes" if session.stop_on_lapse else "",
             where,
             extra={"session": session.id},
         )

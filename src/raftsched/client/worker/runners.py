@@ -75,8 +75,8 @@ class RunnerPool:
     The event loop owns all state. The exceptions are `attempt_on_loop`, `stop_off_loop_handlers` and `blame`, which the
     `LoopWatch` thread calls while the loop is blocked.
 
-    Invariant: `len(_runners) <= concurrency`, and a runner runs at most one handler. So `concurrency` bounds the
-    running handlers of all modes together.
+    Invariant: a handler starts only while `len(_runners) <= concurrency`, and a runner runs at most one handler. So
+    `concurrency` bounds the running handlers of all modes together, except for those from before it was lowered.
 
     Invariant: `_accepted - finished` is the number of executions that are waiting or running.
     """
@@ -205,13 +205,22 @@ class RunnerPool:
         if not self._spawn_soon:
             self._spawn()
 
+    def set_concurrency(self, concurrency: int, slots: int) -> None:
+        """Changes the number of slots. Surplus runners exit when their handlers have ended."""
+        self._concurrency = self._watchdog.concurrency = concurrency
+        self._slots = slots
+        self.occupied_s()
+        self._threads.raise_limit(concurrency)
+        if not self._spawn_soon:
+            self._spawn()
+
     def skip_ramp(self) -> None:
         """Lets the pool start runners for all currently free slots at once, when the next executions arrive.
 
         Normally the number of new runners ramps up over several event loop iterations (see `_MAX_BURST`). If a
         CPU-bound handler makes each iteration slow, the waiting executions would be released before they could start.
         """
-        self._unramped = self._concurrency - self.running
+        self._unramped = max(0, self._concurrency - self.running)
 
     def drop(self, block: HeldLeaseBlock, index: int) -> bool:
         """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
@@ -321,6 +330,10 @@ class RunnerPool:
         self._watchdog.close()
         self._awaiting_process.clear()
         self._waiting.clear()
+        for runner in self._runners:
+            # A handler may have chosen to continue after a caller's cancel, and must now learn that it has to end.
+            if (context := runner.current) is not None and context.stop_reason is StopReason.CANCELLED:
+                self._stop(runner, context, StopReason.SHUTDOWN)
         self._processes.close()
         tasks = [runner.task for runner in self._runners if runner.task is not None]
         for task in tasks:
@@ -426,13 +439,13 @@ class RunnerPool:
         if burst_began_s is not None and burst_began_s() + _UNRAMPED_SLICE_S < self.now_s():
             return
         waiting, awaiting_process, processes = self._waiting, self._awaiting_process, self._processes
-        clean, blockers, set_current = self._context, self._blockers, current_execution.set
+        runners, clean, blockers, set_current = self._runners, self._context, self._blockers, current_execution.set
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a runner is a task")
         cancelling, copy_context, time_ns = task.cancelling, contextvars.copy_context, time.time_ns
         started_ms = slice_began_ms = time_ns() // 1_000_000
-        while True:
+        while len(runners) <= self._concurrency:
             if awaiting_process and processes.has_capacity:
                 block, index = awaiting_process.popleft()
             elif waiting:
@@ -547,6 +560,8 @@ class RunnerPool:
             self._clock_checked_ms = now_ms
             self._listener.check_clock()
         if done is None or done.stop_reason is not None or done.notes is not None:
+            return None
+        if len(self._runners) > self._concurrency:
             return None
         if not self._waiting or self._awaiting_process or self._blockers or (block := self._waiting[0]).dropped:
             return None

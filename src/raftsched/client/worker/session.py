@@ -57,7 +57,8 @@ class Session:
     The session is *live* until `stop_at_s`, which each acknowledged heartbeat extends. It then *lapses*: the worker
     stops its handlers and takes no leases, but keeps sending heartbeats and finished results. A lapsed session becomes
     live again if a heartbeat is acknowledged. `end` is final, and is called when the session is *lost*: the cluster no
-    longer knows it, or the worker switches to another cluster.
+    longer knows it, or the worker switches to another cluster. Without `stop_on_lapse`, running handlers and their
+    leases outlast a lapse.
 
     Only the event loop changes a session. The `LoopWatch` thread reads `lapsed` and the times. All points in time,
     including `opened_s` (when the Hello was sent), come from the monotonic clock.
@@ -80,8 +81,10 @@ class Session:
         counts: ResultCounts,
         calls: HandlerCalls,
         on_ready: Callable[[], None] | None = None,
+        stop_on_lapse: bool = True,
     ) -> None:
         self.id = welcome.session
+        self.stop_on_lapse = stop_on_lapse
         self._calls = calls
         # Handlers that run for longer than this are reported to the cluster as started.
         self.started_after_s = welcome.started_after_ms / 1000
@@ -90,7 +93,7 @@ class Session:
         self._ttl_s = welcome.session_ttl_ms / 1000
         # When the newest acknowledged heartbeat was sent. A system suspend moves this time back by its duration.
         self.renewed_s = opened_s
-        # Whether the handlers were stopped because the session may have expired.
+        # Whether the session may have expired.
         self.lapsed = False
         # Whether a lapse has ever stopped a handler. Its execution has begun, and no outcome is reported for it.
         self._has_abandoned = False
@@ -194,12 +197,19 @@ class Session:
         """Stops all handlers, because the session may expire before it is renewed. Finished results are still sent.
 
         The next heartbeat omits the leases of the stopped executions, so the cluster leases them to other workers.
+        Without `stop_on_lapse`, it only releases the unstarted executions. Omitting them would not do, because they may
+        share their fencing token with a running one.
         """
         if self.lapsed:
             return
         self.lapsed = True
-        logger.error("session %d cannot be renewed: stopping its handlers", self.id, extra={"session": self.id})
-        self._stop_everything()
+        fields = {"session": self.id}
+        if self.stop_on_lapse:
+            logger.error("session %d cannot be renewed: stopping its handlers", self.id, extra=fields)
+            self._stop_everything()
+        else:
+            logger.warning("session %d cannot be renewed: only its running handlers continue", self.id, extra=fields)
+            self.release_unstarted()
 
     def end(self) -> None:
         """Stops all handlers and discards all unconfirmed results, because the session is lost."""
@@ -220,6 +230,9 @@ class Session:
         if self.lapsed or not batch.execution_ids:
             # A lease that is empty, or arrives while the session may have expired, is ignored. The next heartbeat omits
             # its fencing token, so the cluster takes it back.
+            if not self.stop_on_lapse:
+                # The session is expected to survive, so the executions should not count a lost lease.
+                self.decline(batch)
             return None
         table = stream_settings or batch.kinds
         settings = {index: table[index] for index in set(batch.kind_indexes[:] or (0,))}
@@ -246,6 +259,12 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.release.leases.add(token=token, execution_ids=executions)
         self._send_release(message)
+
+    def decline(self, batch: worker_pb2.LeaseBatch) -> None:
+        """Releases a lease that has just arrived, except for executions that the worker has taken before."""
+        taken = self._leases.ids_under(batch.token)
+        if executions := [execution_id for execution_id in batch.execution_ids if execution_id not in taken]:
+            self.release(batch.token, executions)
 
     def release_unstarted(self) -> int:
         """Releases all executions that have not started, and returns their number."""

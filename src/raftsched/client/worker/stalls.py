@@ -29,7 +29,8 @@ class StallWatch:
         self, pool: RunnerPool, *, slots: int, mean_handler_s: Callable[[], float], on_stall: Callable[[], object]
     ) -> None:
         self._pool = pool
-        self._slots = slots
+        # The link changes this when the worker is reconfigured.
+        self.slots = slots
         self._mean_handler_s = mean_handler_s
         self._on_stall = on_stall
         # The timer of the next check. It is started only while the pool has enough executions to fill every slot.
@@ -41,7 +42,7 @@ class StallWatch:
 
     def start(self) -> None:
         """Schedules a check if there is work for every slot. Call it when work arrives."""
-        if self._timer is None and self._pool.unfinished >= self._slots:
+        if self._timer is None and self._pool.unfinished >= self.slots:
             if self._finished != self._pool.finished:
                 self._finished, self._checks = self._pool.finished, 0
             wait_s = max(_MIN_CHECK_INTERVAL_S, min(self._mean_handler_s(), _MAX_CHECK_INTERVAL_S))
@@ -53,7 +54,7 @@ class StallWatch:
 
     def _check(self) -> None:
         self._timer = None
-        if self._finished == self._pool.finished and self._pool.running >= self._slots:
+        if self._finished == self._pool.finished and self._pool.running >= self.slots:
             self._checks += 1
             if self._checks >= _STALL_CHECKS:
                 self._on_stall()

@@ -87,6 +87,10 @@ class DaemonThreads:
         self._threads = 0
         self._busy = 0
 
+    def raise_limit(self, limit: int) -> None:
+        """Allows at least this many threads."""
+        self._limit = max(self._limit, limit)
+
     async def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Calls the function in a thread, in a copy of the caller's context.
 

@@ -71,7 +71,8 @@ class HandlerWatchdog:
     ) -> None:
         self._stuck_after_s = stuck_after_s
         self._runners = runners
-        self._concurrency = concurrency
+        # The pool keeps this equal to its own concurrency. It is 0 while the worker is paused.
+        self.concurrency = concurrency
         self._listener = listener
         self._time_out = time_out
         self._now_s = now_s
@@ -123,13 +124,16 @@ class HandlerWatchdog:
 
     def _report_stuck(self, stuck: Sequence[Runner], now_s: float) -> None:
         names = ", ".join(sorted({runner.block.settings_of(runner.index).handler for runner in stuck}))
+        # After the concurrency was lowered, there may be more runners than that.
+        slots = max(self.concurrency, len(self._runners))
         if len(stuck) > self._stuck:
             logger.error(
                 "%d of %d handler slots are held by stuck handlers that ignore being stopped: %s",
                 len(stuck),
-                self._concurrency,
+                slots,
                 names,
             )
         exit_after_s = _EXIT_FACTOR * self._stuck_after_s
-        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= exit_after_s for runner in stuck):
+        is_full = self.concurrency > 0 and len(stuck) >= slots
+        if is_full and all(now_s - runner.stopped_s >= exit_after_s for runner in stuck):
             self._listener.all_stuck(names)

@@ -14,6 +14,7 @@ class Reports(NamedTuple):
     note_commands: Callable[[Sequence[worker_pb2.Note], str], list[tuple[Command, int]]]
     started_command: Callable[[worker_pb2.Started], tuple[Command, int]]
     allows_large_results: bool
+    allows_queue_changes: bool
 
 
 def _started_with_one_time(started: worker_pb2.Started) -> tuple[Command, int]:
@@ -30,6 +31,7 @@ REPORTS = {
         note_commands if level >= levels.NOTES else lambda _notes, _field: [],
         started_command if level >= levels.START_TIME_PER_LEASE else _started_with_one_time,
         level >= levels.LARGE_VALUES,
+        level >= levels.SESSION_QUEUE_CHANGES,
     )
     for level in levels.RELEASE_OF_LEVEL
 }

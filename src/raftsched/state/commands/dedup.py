@@ -6,16 +6,19 @@ the next attempt that asks gets the key. A key expires after the `keep_ms` that 
 claim does not expire while its lease is valid. With `keep_while_unfinished`, a completed key does not expire while its
 execution may still run, also as a replay.
 
+A claim with `records_start` completes its key at once, so no later lease can take the key over. Such a *start record*
+does not expire until its execution has ended.
+
 From level 5 on, the keys of steps go to the execution's journal instead (rules/children/steps.py).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
@@ -28,7 +31,8 @@ from raftsched.store.executions.replays import is_finished
 
 _LEASED_STATES = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()
-# The least time by which a key is extended for `keep_while_unfinished`, so that a long wait causes little work.
+# The least time by which a key is extended for `keep_while_unfinished`, so that a long wait causes little work. It is
+# also the longest extension of a start record.
 _EXTENSION_MS = limits.DAY_MS
 
 
@@ -57,6 +61,8 @@ class _Changes:
             raise InvalidField(f"must be 1–{limits.DEDUP_KEY_MAX_LENGTH} characters", field="key")
         if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
             raise InvalidField(f"must be {limits.DEDUP_KEEP_MIN_MS:,}–{limits.DEDUP_KEEP_MAX_MS:,} ms", field="keep")
+        if command.records_start and command.keep_while_unfinished:
+            raise InvalidField("excludes keep_while_unfinished; set only one of them", field="records_start")
         if self._tokens.get(execution) != token:
             raise LeaseOver(execution_id=str(execution))
         found = self.changed.get(row_key) or self.stored.get(row_key)
@@ -73,7 +79,8 @@ class _Changes:
         if command.keep_while_unfinished and context.level >= levels.DEDUP_WHILE_UNFINISHED:
             (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
             occurrence = execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
-        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, False, b"", occurrence)
+        is_start = command.records_start
+        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, is_start, b"", occurrence, is_start)
         return _granted(token, expiry_ms)
 
     def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
@@ -153,16 +160,27 @@ def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) 
 def forget_expired(context: ApplyContext, limit: int) -> int:
     """Removes up to `limit` expired keys, and returns their number. Extends those that are still in force."""
     table, gone = context.tables.dedup, []
-    for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
-        key = expiry[keys.ID_BYTES :]
-        if (head := dedup_rows.read_without_result(context.writer, key)) and _is_in_use(context, head):
+    expired = timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit)
+    heads = [dedup_rows.read_without_result(context.writer, expiry[keys.ID_BYTES :]) for expiry in expired]
+    # There may be a start record for every execution, so their executions are read together.
+    unended = _unended(context, {head.execution for head in heads if head and head.is_start})
+    for expiry, head in zip(expired, heads, strict=True):
+        if head and (head.execution in unended if head.is_start else _is_in_use(context, head)):
+            key = expiry[keys.ID_BYTES :]
             claim = dedup_rows.read(context.writer, [key])[key]
-            keep_ms = max(claim.keep_ms, _EXTENSION_MS) if claim.completed else claim.keep_ms
-            dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + keep_ms))
+            dedup_rows.write(context.writer, key, claim, _extended(claim, context.now_ms))
         else:
             gone.append(expiry)
     timed_keys.remove(context, table, gone)
     return len(gone)
+
+
+def _extended(claim: DedupRow, now_ms: int) -> DedupRow:
+    if claim.is_start:
+        # With doubling, the record outlasts its execution by about as long as that has taken.
+        keep_ms = min(2 * claim.keep_ms, _EXTENSION_MS)
+        return claim._replace(expiry_ms=now_ms + keep_ms, keep_ms=keep_ms)
+    return claim._replace(expiry_ms=now_ms + (max(claim.keep_ms, _EXTENSION_MS) if claim.completed else claim.keep_ms))
 
 
 def next_expiry_ms(context: ApplyContext) -> int | None:
@@ -182,7 +200,9 @@ def _belongs_to_other_lease(context: ApplyContext, claim: DedupRow, command: com
 
 
 def _is_in_use(context: ApplyContext, claim: DedupRow) -> bool:
-    """Whether the key outlasts its expiry: as an open claim under a valid lease, or by `keep_while_unfinished`."""
+    """Whether the key outlasts its expiry: as an open claim, as a start record, or by `keep_while_unfinished`."""
+    if claim.is_start:
+        return bool(_unended(context, [claim.execution]))
     if not claim.completed:
         return _is_leased(context, claim.execution, claim.token)
     if not claim.occurrence:
@@ -192,6 +212,15 @@ def _is_in_use(context: ApplyContext, claim: DedupRow) -> bool:
         return True
     job, scheduled_for_ms = keys.unpack_pair(claim.occurrence)
     return has_open_replay(context, keys.pack_id(job), scheduled_for_ms)
+
+
+def _unended(context: ApplyContext, executions: Collection[int]) -> set[int]:
+    """Returns those of the executions that exist and are not terminal, and so may be leased again."""
+    if not executions:
+        return set()
+    ids = arrays.unpack(b"".join(map(keys.pack_id, executions)))
+    each = zip(executions, context.executions.statuses(ids).tolist(), strict=True)
+    return {execution for execution, status in each if status and status not in TERMINAL}
 
 
 def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:

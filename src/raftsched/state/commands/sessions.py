@@ -1,9 +1,10 @@
-"""Applies OpenSession, RestrictSession, NameHandlers, Renew and CloseSession.
+"""Applies OpenSession, RestrictSession, SetSessionQueues, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
 session is open. When a session ends, its executions become ready for other workers.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -34,12 +35,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
     """Opens a session that expires after `ttl_ms` unless it is renewed. Raises InvalidField."""
     if not 1 <= len(command.worker) <= limits.WORKER_NAME_MAX_LENGTH:
         raise InvalidField(f"must be 1–{limits.WORKER_NAME_MAX_LENGTH} characters", field="worker")
-    if not 1 <= len(command.queues) <= limits.SESSION_QUEUES_MAX:
-        raise InvalidField(
-            f"has {len(command.queues)} queues; a worker may serve 1–{limits.SESSION_QUEUES_MAX}", field="queues"
-        )
-    if any(not 1 <= len(queue) <= limits.QUEUE_MAX_LENGTH for queue in command.queues):
-        raise InvalidField(f"each name must be 1–{limits.QUEUE_MAX_LENGTH} characters", field="queues")
+    _check_queues(command.queues)
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
         raise InvalidField(f"must be 1–{limits.DAY_MS:,} ms", field="ttl_ms")
     namespace = command.namespace if context.level >= levels.NAMESPACE_SESSIONS else ""
@@ -64,6 +60,24 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         context.worker_groups.restrict_to_namespace(session, namespace)
     context.worker_groups.join(session)
     return SessionOpened(session)
+
+
+def _check_queues(queues: Sequence[str]) -> None:
+    if not 1 <= len(queues) <= limits.SESSION_QUEUES_MAX:
+        raise InvalidField(
+            f"has {len(queues)} queues; a worker may serve 1–{limits.SESSION_QUEUES_MAX}", field="queues"
+        )
+    if any(not 1 <= len(queue) <= limits.QUEUE_MAX_LENGTH for queue in queues):
+        raise InvalidField(f"each name must be 1–{limits.QUEUE_MAX_LENGTH} characters", field="queues")
+
+
+def apply_set_session_queues(context: ApplyContext, command: command_pb2.SetSessionQueues) -> Done:
+    """Replaces the queues of a session, if it is open. It keeps its leases and handlers. Raises InvalidField."""
+    _check_queues(command.queues)
+    if (row := context.sessions.get(command.session)) is not None:
+        with context.worker_groups.regrouping(command.session):
+            _write(context, command.session, row, replace(row, queues=tuple(command.queues)))
+    return Done()
 
 
 def apply_restrict_session(context: ApplyContext, command: command_pb2.RestrictSession) -> Done:

@@ -45,6 +45,7 @@ UP_TO_LEVEL: dict[int, dict[str, Apply | None]] = {
         "declare_tasks": None,
         "report_schedules": None,
         "amend_journal": None,
+        "set_session_queues": None,
     },
     levels.LEVEL_3: {
         "fire": apply_fire_at_level_3,
@@ -124,6 +125,9 @@ def _decode(level: int, data: bytes) -> Command:
         del command.check_wait.other_signals[:]
     if level < levels.JOURNALS and command.replay_dead_letters.afresh:
         command.replay_dead_letters.afresh = False
+    for claim in (command.claim_key, *command.change_keys.claims) if level < levels.START_RECORDS else ():
+        if claim.records_start:
+            claim.records_start = False
     for ticks in (command.extend_ticks, command.replace_ticks) if level < levels.REUSED_IDS else ():
         if ticks.HasField("definition"):
             ticks.ClearField("definition")

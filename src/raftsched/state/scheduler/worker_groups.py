@@ -5,7 +5,8 @@ are restricted to one. Either all or none of them accept large payloads. The sch
 that it can run. A session that has not named its handlers counts as having all of them.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.store import keys, rows
@@ -87,20 +88,24 @@ class WorkerGroups:
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
         self._qualify(session, namespace)
 
-    def restrict_joined(self, session: int, namespace: str) -> None:
-        """Like `restrict_to_namespace`, for a session that has already joined its groups. It keeps its handlers."""
+    @contextmanager
+    def regrouping(self, session: int) -> Iterator[None]:
+        """Surrounds a change that moves a joined session to other groups. The session keeps its handlers."""
         row = self._rows.get(session)
         self._leave(session)
-        self.restrict_to_namespace(session, namespace)
+        yield
         self._join_with(session, row)
+
+    def restrict_joined(self, session: int, namespace: str) -> None:
+        """Like `restrict_to_namespace`, for a session that has already joined its groups."""
+        with self.regrouping(session):
+            self.restrict_to_namespace(session, namespace)
 
     def accept_large_payloads(self, session: int) -> None:
         """Lets a session that has joined its groups lease large payloads."""
-        row = self._rows.get(session)
-        self._leave(session)
-        self._writer.put(self._writer.tables.meta, META_SESSION_LARGE + keys.pack_id(session), b"")
-        self._qualify(session, takes_large=True)
-        self._join_with(session, row)
+        with self.regrouping(session):
+            self._writer.put(self._writer.tables.meta, META_SESSION_LARGE + keys.pack_id(session), b"")
+            self._qualify(session, takes_large=True)
 
     def _qualify(self, session: int, namespace: str = "", *, takes_large: bool = False) -> None:
         """Rebuilds the session's item of `_qualified`. An argument that is not given keeps its value."""

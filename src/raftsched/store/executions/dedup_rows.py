@@ -26,7 +26,7 @@ META_HAS_OLD_PLACES = b"dedup_of_level_1"
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, then the result
 _ROW = struct.Struct(">QQQQB")
-_COMPLETED, _HAS_OCCURRENCE = 1, 2
+_COMPLETED, _HAS_OCCURRENCE, _IS_START = 1, 2, 4
 _DIGEST_BYTES = 20
 _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 
@@ -44,6 +44,7 @@ class DedupRow(NamedTuple):
     `execution` and its lease's `token` identify the attempt that claimed the key. `keep_ms` is how long the handler
     asked for the key to be kept. `occurrence` is set only for `keep_while_unfinished`: it is the execution's (job u64,
     scheduled_for_ms u64), by which its replays are found after retention has removed the execution itself.
+    `is_start` is set for `records_start`. Such a key is always completed, and its `keep_ms` grows with each extension.
     """
 
     expiry_ms: int
@@ -53,15 +54,18 @@ class DedupRow(NamedTuple):
     completed: bool
     result: bytes = b""
     occurrence: bytes = b""
+    is_start: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
         *numbers, flags = _ROW.unpack_from(value)
         end = _ROW.size + (2 * keys.ID_BYTES if flags & _HAS_OCCURRENCE else 0)
-        return cls._make((*numbers, bool(flags & _COMPLETED), value[end:], value[_ROW.size : end]))
+        return cls._make(
+            (*numbers, bool(flags & _COMPLETED), value[end:], value[_ROW.size : end], bool(flags & _IS_START))
+        )
 
     def pack(self) -> bytes:
-        flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0)
+        flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0) | (_IS_START if self.is_start else 0)
         head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, flags)
         return head + self.occurrence + self.result
 

@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.executions.dedup_service import DedupService
-from raftsched.client import Client, InvalidField, KeyClaim, KeyNotOwned, LeaseOver
+from raftsched.client import Client, InvalidField, KeyClaim, KeyNotOwned, LeaseOver, NodeTooOld
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
 from tests.unit.api.support import START_MS, Api, refused, running_api
 
@@ -128,3 +128,15 @@ async def test_concurrent_handlers_share_few_log_entries(api: Api, sdk: Client, 
     await asyncio.gather(*(handle(str(number)) for number in range(count)))
     # Normally four entries, or more if a slow machine makes the client retry a call.
     assert api.core.machine.applied_index - before <= 8
+
+
+async def test_a_start_record_is_refused_by_name_below_level_5(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=4) as api, Client([api.address]) as client:
+        execution, token, _ = await run_one(api)
+        for count in (1, 2):
+            claims = [
+                client.claim_key("k", execution_id=execution, token=token, records_start=True) for _ in range(count)
+            ]
+            for error in await asyncio.gather(*claims, return_exceptions=True):
+                assert isinstance(error, NodeTooOld)
+                assert error.field == "records_start"

@@ -1,6 +1,7 @@
 """When a caller cancels an execution, the worker stops its handler and reports the outcome."""
 
 import asyncio
+import contextlib
 import threading
 
 import pytest
@@ -158,3 +159,27 @@ async def test_a_replaced_handler_sees_the_reason_and_reports_nothing() -> None:
             await cluster.until(lambda: cluster.held_tokens == [])
         assert not cluster.all_messages("ack")
         assert not cluster.all_messages("fail")
+
+
+async def test_cancelling_serve_ends_a_handler_that_has_outlasted_a_cancel_and_says_no_goodbye() -> None:
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses)
+        reasons: list[StopReason | None] = []
+
+        @worker.handler("wait")
+        async def wait(context: Context) -> None:
+            while context.stop_reason in (None, StopReason.CANCELLED):
+                reasons.append(context.stop_reason)
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+            reasons.append(context.stop_reason)
+
+        task = asyncio.create_task(worker.serve())
+        (entry,) = cluster.add("wait")
+        await cluster.until(lambda: reasons)
+        send_cancel(cluster, entry)
+        await cluster.until(lambda: len(reasons) == 2)
+        task.cancel()
+        await cluster.until(lambda: task.cancelled() and not cluster.connections)
+        assert reasons == [None, StopReason.CANCELLED, StopReason.SHUTDOWN]
+        assert (entry.state, cluster.all_messages("goodbye")) == ("LEASED", [])

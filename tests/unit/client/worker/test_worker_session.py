@@ -3,6 +3,7 @@
 import asyncio
 import time
 from datetime import timedelta
+from typing import Any
 
 import pytest
 
@@ -13,7 +14,7 @@ from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, serving
 
 
-def started_worker(cluster: ScriptedCluster, gate: asyncio.Event, contexts: list[Context], **options: int) -> Worker:
+def started_worker(cluster: ScriptedCluster, gate: asyncio.Event, contexts: list[Context], **options: Any) -> Worker:
     """A worker whose handler "wait" waits for the gate."""
     worker = Worker(cluster.addresses, **options)
 
@@ -384,3 +385,36 @@ async def test_a_worker_switches_to_the_cluster_that_replaced_its_own(
         # The worker keeps naming the old cluster for as long as it may still have leases there.
         assert sessions[0] == sessions[-1] == ("", 0)
         assert set(sessions[1:-1]) == {("old", 1)}
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_without_stop_on_lapse_a_handler_runs_until_the_cluster_says_otherwise(
+    clock: WorkerClock, is_lost: bool
+) -> None:
+    async with ScriptedCluster(1, ttl_ms=1_000) as cluster:
+        (node,) = cluster.nodes
+        gate = asyncio.Event()
+        contexts: list[Context] = []
+        worker = started_worker(cluster, gate, contexts, concurrency=1, stop_on_lapse=False)
+        async with serving(worker):
+            await cluster.until(lambda: cluster.connections)
+            node.idle = True
+            running, waiting, late = cluster.add("wait", 3)
+            token = cluster.lease_to(cluster.connections[0], [running, waiting])
+            await cluster.until(lambda: contexts)
+            cluster.renewing = False
+            clock.now_s += 5
+            await cluster.until(lambda: waiting.state == "PENDING")
+            # A lease that arrives now is released too, except for a duplicate of the running execution.
+            cluster.lease_to(cluster.connections[0], [running, late], token)
+            await cluster.until(lambda: late.state == "PENDING")
+            cluster.held_tokens = None
+            await cluster.until(lambda: clock.advance() and cluster.held_tokens == [token])
+            assert (cluster.released, contexts[0].stop_reason) == ([waiting.id, late.id], None)
+            cluster.renewing, node.idle = True, False
+            if is_lost:
+                cluster.expire()
+                await cluster.until(lambda: contexts[0].stop_reason is StopReason.LEASE_LOST)
+            gate.set()
+            await cluster.until(lambda: clock.advance() and cluster.states([running, waiting, late]) == {"SUCCEEDED"})
+        assert len(contexts) == 3 + is_lost

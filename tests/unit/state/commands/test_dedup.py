@@ -1,6 +1,7 @@
 """A dedup key has one owner at a time, gives its result to later claimants, and eventually expires."""
 
 import random
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -8,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
@@ -273,3 +274,63 @@ def test_a_key_can_be_kept_until_its_execution_and_all_replays_have_finished(nod
     node.advance(2 * DAY_MS)
     node.reclaim_all()
     assert node.table("dedup") == []
+
+
+def claim_start(node: Node, token: int, execution: int = 1) -> KeyClaimed:
+    return claim(node, token, execution, f"{execution}/start/", keep_ms=1_000, records_start=True)
+
+
+def test_a_start_record_names_its_first_lease_for_as_long_as_the_execution_may_be_leased(node: Node) -> None:
+    session = node.open_session()
+    first = token = node.run(session).token
+    assert claim_start(node, first).claimed
+    assert claim_start(node, first) == KeyClaimed(False, True, b"", first, START_MS + 1_000)
+
+    def snooze(token: int, _executions: list[int]) -> None:
+        node.do(command_pb2.Fail(failures=[{"token": token, "execution": 1, "snooze": True, "retry_after_ms": DAY_MS}]))
+
+    interruptions: list[Callable[[int, list[int]], object]] = [node.release, node.fail, snooze]
+    for interrupt in interruptions:
+        interrupt(token, [1])
+        node.advance(3 * DAY_MS)
+        node.reclaim_all()
+        node.fire()
+        token = node.lease(session).token
+        assert token > first
+        assert claim_start(node, token).token == first
+    # The record also holds if it is overdue, and retention has not extended it yet.
+    node.advance(3 * DAY_MS)
+    assert claim_start(node, leased_again(node, session)).token == first
+
+
+def test_start_records_are_removed_soon_after_their_executions_have_ended(node: Node) -> None:
+    token = node.run(node.open_session(), 3).token
+    for execution in (1, 2, 3):
+        claim_start(node, token, execution)
+    node.ack(token, [1])
+    node.fail(token, [2], permanent=True)
+    node.advance(1_001)
+    node.reclaim_all()
+    assert len(node.table("dedup")) == 2
+    node.ack(token, [3])
+    node.advance(2_001)
+    node.reclaim_all()
+    assert node.table("dedup") == []
+
+
+def test_a_start_record_cannot_be_kept_for_replays(node: Node) -> None:
+    token = node.run(node.open_session()).token
+    both = command_pb2.ClaimKey(
+        key="k", execution=1, token=token, keep_ms=1_000, records_start=True, keep_while_unfinished=True
+    )
+    assert node.refused(InvalidField, both).field == "records_start"
+
+
+def test_level_4_takes_a_start_record_for_a_plain_claim(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_4)
+    with closing(node.machine):
+        token = node.run(node.open_session()).token
+        start = command_pb2.ClaimKey(key="k", execution=1, token=token, keep_ms=1_000, records_start=True)
+        assert node.want(KeyClaimed, start).claimed
+        assert node.want(KeysChanged, command_pb2.ChangeKeys(claims=[start, start])).results == 2 * [node.do(start)]
+        assert node.want(KeyClaimed, start).claimed

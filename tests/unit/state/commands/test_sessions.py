@@ -240,3 +240,20 @@ def test_an_out_of_order_heartbeat_renews_but_revokes_nothing(node: Node) -> Non
     newer = command_pb2.RenewSession(session=session, sequence=3)
     node.do(command_pb2.Renew(sessions=[newer], grant_timeout_ms=5_000))
     assert node.state_of(1) == PENDING
+
+
+def test_a_session_keeps_its_leases_and_handlers_when_its_queues_are_replaced(node: Node) -> None:
+    session = node.open_session()
+    node.run(session)
+    node.want(Done, command_pb2.NameHandlers(session=session, handlers=["h"], accepts_large_payloads=True))
+    handlers = node.machine.handlers_of(session)
+    node.want(Done, command_pb2.SetSessionQueues(session=session, queues=["a", "b"]))
+    for _ in range(2):
+        assert (node.machine.sessions[session].queues, set(node.machine.served_queues())) == (("a", "b"), {"a", "b"})
+        assert (node.machine.handlers_of(session), node.state_of(1)) == (handlers, LEASED)
+        node.machine.commit()
+        node.reopen()
+    assert node.refused(InvalidField, command_pb2.SetSessionQueues(session=session)).field == "queues"
+    node.want(Done, command_pb2.CloseSession(session=session))
+    node.want(Done, command_pb2.SetSessionQueues(session=session, queues=["a"]))
+    assert not node.machine.served_queues()

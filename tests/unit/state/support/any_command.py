@@ -154,6 +154,11 @@ class AnyCommand(AnyOrder):
         assert (after.names, after.namespace) == (before.names, before.namespace or namespace)
 
     @precondition(lambda self: self.node.machine.level > 4)
+    @rule(session=st.integers(0, 4), queues=st.lists(st.sampled_from([*QUEUES, "other"]), min_size=1, max_size=3))
+    def set_session_queues(self, session: int, queues: list[str]) -> None:
+        self.node.want(Done, command_pb2.SetSessionQueues(session=session, queues=queues))
+
+    @precondition(lambda self: self.node.machine.level > 4)
     @rule(namespace=st.sampled_from(["default", "shop"]), task=st.sampled_from("abc"), session=st.integers(0, 4))
     def declare_tasks(self, namespace: str, task: str, session: int) -> None:
         self.node.want(Done, DeclareTasks(namespace=namespace, session=session, version={"tasks": [task]}))
@@ -336,10 +341,11 @@ class AnyCommand(AnyOrder):
             command.notes.add(token=block.token, execution_id=execution, output=output, progress=progress)
         self.node.do(command)
 
-    @rule(key=st.sampled_from(["x", "y"]), data=st.data())
-    def claim(self, key: str, data: st.DataObject) -> None:
+    @rule(key=st.sampled_from(["x", "y"]), records_start=st.booleans(), data=st.data())
+    def claim(self, key: str, records_start: bool, data: st.DataObject) -> None:
         token = data.draw(st.sampled_from([block.token for block in self.blocks] or [1]))
         claim = command_pb2.ClaimKey(namespace="default", key=key, execution=1, token=token, keep_ms=5_000)
+        claim.records_start = records_start
         complete = command_pb2.CompleteKey(namespace="default", key=key, token=token, result=b"r")
         both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
         self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
