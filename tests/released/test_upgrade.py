@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import SyncClient
+from raftsched.client import Broadcast, NodeTooOld, SyncClient
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
 from raftsched.raft.entries import content_of
@@ -96,6 +96,10 @@ def test_either_release_leads_the_other_under_load(cluster: MixedCluster, releas
     for number in (1, 2, 1):
         cluster.operate("transfer", number)
         load.wait_progress()
+    for address in cluster.addresses.values():
+        with SyncClient([address]) as client, pytest.raises(NodeTooOld):
+            client.publish_broadcasts([Broadcast("topic", b"")])
+    load.wait_progress()
     load.finish()
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
 from raftsched.dispatch.cluster_view import ClusterView
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import RaftschedError
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
@@ -24,6 +24,9 @@ ResultReader = Callable[[View, Result], None]
 
 class Core(Protocol):
     """A node's core, as the API services see it. Call its methods only on the event loop."""
+
+    # Called with (peer, message) for what a peer has passed to its `send_broadcasts`.
+    on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None]
 
     @property
     def store(self) -> Store:
@@ -75,6 +78,17 @@ class Core(Protocol):
 
         Must be cheap: every write calls it.
         """
+
+    @property
+    def node_id(self) -> int:
+        """This node's id."""
+
+    @property
+    def peer_ids(self) -> frozenset[int]:
+        """The other members of the cluster."""
+
+    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+        """Sends a batch of broadcasts, or a reply to one. Messages may be dropped, but keep their order."""
 
     async def status(self) -> ClusterView:
         """Returns this node's current view of the cluster."""

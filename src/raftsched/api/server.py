@@ -22,6 +22,7 @@ from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.alerts.service import AlertService
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
+from raftsched.api.broadcasts.service import BroadcastService
 from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.api.children.service import ChildService
@@ -48,6 +49,7 @@ from raftsched.v1 import (
     apply_pb2_grpc,
     audit_pb2_grpc,
     backfill_pb2_grpc,
+    broadcast_pb2_grpc,
     bulk_pb2_grpc,
     calendar_pb2_grpc,
     child_pb2_grpc,
@@ -153,7 +155,9 @@ class Api:
         self.interceptor = CallInterceptor(self.guard)
         servicer = AccessService(self.gate, self.guard, sign_in or sign_in_of(auth))
         access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, servicer)
-        self.services = (access, *_public_services(self.gate, wall_ms, alerts), *services)
+        self.broadcasts = BroadcastService(self.gate)
+        broadcasts = _service(broadcast_pb2_grpc.add_BroadcastServiceServicer_to_server, self.broadcasts)
+        self.services = (access, broadcasts, *_public_services(self.gate, wall_ms, alerts), *services)
 
 
 class ApiServer(Api):
@@ -210,6 +214,7 @@ class ApiServer(Api):
         if port == 0:
             raise OSError(f"cannot listen on {self._listen}")
         self.guard.start()
+        self.broadcasts.start()
         await self._server.start()
         log.info("listening on %s, port %d", self._listen, port, extra={"listen": self._listen, "port": port})
         return port
@@ -235,6 +240,7 @@ class ApiServer(Api):
         """
         await self._health.enter_graceful_shutdown()
         self.interceptor.send_streams.drain()
+        self.broadcasts.stop()
         await self._server.stop(grace_s)
         self.guard.stop()
 

@@ -36,6 +36,7 @@ from raftsched.client.alerts import (
 from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
+from raftsched.client.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
 from raftsched.client.children import Children, FailedChildren
 from raftsched.client.cluster_values import (
@@ -231,6 +232,7 @@ __all__ = [
     "BackfillPreview",
     "BackfillState",
     "Backoff",
+    "Broadcast",
     "BulkAction",
     "BulkActionNotFound",
     "BulkKind",
@@ -382,6 +384,7 @@ __all__ = [
     "QueueRates",
     "QueueStatus",
     "RaftschedError",
+    "ReceivedBroadcasts",
     "Refusal",
     "ResourceKind",
     "Retention",

@@ -9,6 +9,7 @@ from raftsched.client.calls.access_calls import AccessCalls
 from raftsched.client.calls.alert_calls import AlertCalls
 from raftsched.client.calls.audit_calls import AuditCalls
 from raftsched.client.calls.backfill_calls import BackfillCalls
+from raftsched.client.calls.broadcast_calls import BroadcastCalls
 from raftsched.client.calls.bulk_calls import BulkCalls
 from raftsched.client.calls.calendar_calls import CalendarCalls
 from raftsched.client.calls.child_calls import ChildCalls
@@ -58,6 +59,7 @@ class Client(
     ClusterCalls,
     AuditCalls,
     BackfillCalls,
+    BroadcastCalls,
     BulkCalls,
     CreateCalls,
     CalendarCalls,

@@ -212,6 +212,8 @@ class SyncClient:
     bulk_actions = _iterating(Client.bulk_actions)
     audit = _iterating(Client.audit)
     watch = _iterating(Client.watch, is_paged=False)
+    publish_broadcasts = _blocking(Client.publish_broadcasts)
+    receive_broadcasts = _blocking(Client.receive_broadcasts)
     alerts = _iterating(Client.alerts)
     put_alert_rule = _blocking(Client.put_alert_rule)
     alert_rules = _iterating(Client.alert_rules)

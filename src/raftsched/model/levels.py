@@ -120,6 +120,7 @@ TRIM_AT_RESTAMP = 4  # Replacing a schedule's ticks also trims its tick table.
 APPLICATION_ROLE = 5  # A grant can have the role `application`, which a node of 0.4.0 would take for an admin.
 BATCHED_DELETES = 5  # A bulk delete removes the executions of many jobs at once.
 BORROWED_PLACES = 5  # A parent can exceed a concurrency limit under which its own descendant runs.
+BROADCASTS = 5  # Nodes forward broadcasts to each other.
 BULK_CONTENT_FILTERS = 5  # Bulk actions accept the filters `text`, `payload_contains` and `key`.
 CREATE_MANY = 5  # The single creates of a round share one command.
 JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.

@@ -20,7 +20,7 @@ from typing import Protocol, TypeVar
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.pending import OnResult
 from raftsched.dispatch.rounds import Rounds
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model import levels
 from raftsched.model.errors import NodeNotReady, NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
 from raftsched.model.meters import DISK_BOUNDS_S, Series
@@ -34,6 +34,7 @@ from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.snapshot_room import find_room
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
+from raftsched.raft.ports import PeerNode
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.machine import Machine
 from raftsched.state.results import LeaseEnded, Rejected, Result
@@ -130,6 +131,9 @@ class Core:
         self.on_delivery_queue_changed: Callable[[], None] | None = None
         # The version of the delivery queue in the last iteration; None if this node did not lead or had no channels.
         self._delivery_queue_version: int | None = None
+        # Called on the event loop with (peer, message) for each batch of broadcasts, and each reply to one.
+        self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
+        peers.on_broadcasts = lambda peer, message: self.call_on_loop(partial(self.on_broadcasts, peer, message))
         # The callers of `committed`, as (index, future). Only the core thread touches the list.
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
@@ -318,6 +322,24 @@ class Core:
         """Whether this node is the cluster's only member."""
         return len(self._engine.replica.membership.members) == 1
 
+    @property
+    def node_id(self) -> int:
+        return self._config.node_id
+
+    @property
+    def peer_ids(self) -> frozenset[int]:
+        """The other members of the cluster."""
+        return frozenset(self._engine.replica.membership.members) - {self.node_id}
+
+    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+        """Sends a batch of broadcasts, or a reply to one. Drops it if the connection is down or congested."""
+
+        def send() -> None:
+            if self._peers.has_capacity(PeerNode(peer)) and self._peers.send(PeerNode(peer), message):
+                self._peers.flush()
+
+        self.post(send)
+
     async def status(self) -> ClusterView:
         """Returns this node's view of the cluster.
 
@@ -379,7 +401,7 @@ class Core:
         return await self._loop_callbacks.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
-        """Broadcasts a request to cancel a leased execution, or its worker's response, to all nodes through the log.
+        """Sends a request to cancel a leased execution, or its worker's response, to all nodes through the log.
 
         The worker may be connected to another node than the caller who cancels. Returns False at cluster level 1, which
         lacks this command.

@@ -145,7 +145,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
     Invariant: messages to one node arrive in order, or not at all. When messages may have been lost, the transport
     reports the node as disconnected, and later as connected again.
 
-    The owner sets the four callbacks, and the transport maintains the other fields. A *report* is a node's status
+    The owner sets the five callbacks, and the transport maintains the other fields. A *report* is a node's status
     (internal.v1.NodeReport), which is piggybacked on Raft messages and opaque here.
     """
 
@@ -160,6 +160,8 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
         # Called with (peer, report) for each received report. A report arrives at most once.
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
+        # Called with (peer, message) for a batch of broadcasts or its reply, which Raft never sees.
+        self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
         # The release that this node announces in its Hello, the first message on each connection that it dials.
         self.release = Release(VERSION)
         # The release of each node with an inbound connection, and of each member that was refused because of its

@@ -536,7 +536,9 @@ class TcpPeers(PeerTransport):
                 return
             if message.report:
                 self.on_report(number, message.report)
-            if message.WhichOneof("body") is not None:
+            if (body := message.WhichOneof("body")) in ("broadcast_batch", "broadcast_reply"):
+                self.on_broadcasts(number, message)
+            elif body is not None:
                 self._onMessageReceived(inbound.node, message)
 
     def _close_inbound(self, inbound: _Inbound, refusal: peer_pb2.Refusal | None = None) -> None:

@@ -20,7 +20,7 @@ from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
 from raftsched.dispatch.merging import as_create_many, merge
 from raftsched.dispatch.ports import Proposal
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model import levels
 from raftsched.model.errors import DisksNearlyFull, NoQuorum, RaftschedError
 from raftsched.model.tick_search import TickSearch
@@ -69,6 +69,9 @@ class LocalCore:
         self.transfers: list[int | None] = []
         # The reads that are waiting for an index that has not been applied yet.
         self.waiting = 0
+        self.node_id, self.peer_ids = 1, frozenset[int]()
+        self.on_broadcasts: Callable[[int, peer_pb2.PeerMessage], None] = lambda _peer, _message: None
+        self.sent_broadcasts: list[tuple[int, peer_pb2.PeerMessage]] = []
         self._requests = 0
         self._changed = asyncio.Condition()
 
@@ -112,6 +115,9 @@ class LocalCore:
         self.submitted += len(commands)
         await self._notify_waiters()
         return responses
+
+    def send_broadcasts(self, peer: int, message: peer_pb2.PeerMessage) -> None:
+        self.sent_broadcasts.append((peer, message))
 
     def refusal_of_work(self) -> RaftschedError | None:
         return None if self.takes_work else DisksNearlyFull()

@@ -268,7 +268,7 @@ class Guard:
     async def unary(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
         """Authorizes and runs a unary call, and returns the part of the response that the caller may see."""
         # During a long poll, the cluster may begin to enforce roles, or the grant may expire.
-        is_long = method == required_roles.WAIT_FOR_RESULTS
+        is_long = method in required_roles.LONG_POLLS
         if self._is_open(context) and not is_long:
             return await behaviour(request, context)
         call = await self.admit(method, context, request)
@@ -356,6 +356,9 @@ class Guard:
         is_serving = self._core.health == cluster_pb2.NODE_HEALTH_SERVING
         self._was_current |= is_serving
         may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
+        if method == required_roles.PUBLISH_BROADCASTS and self._was_current:
+            # Broadcasts need no quorum, so they are authorized like reads, by the grants that this node knows.
+            may_be_stale = False
         if waits and may_be_stale and not required_roles.rule_of(method).reads:
             # This node may be cut off or behind, and so may not know that the caller's grant was revoked. A write that
             # passed the check now could wait until the node has a quorum again, and then succeed. So catch up first.

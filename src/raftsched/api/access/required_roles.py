@@ -47,7 +47,8 @@ _ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
 METRICS = "/metrics"
 CONNECT = "/raftsched.v1.WorkerService/Connect"
 SEND_JOBS = "/raftsched.v1.JobService/SendJobs"
-WAIT_FOR_RESULTS = "/raftsched.v1.ExecutionService/WaitForResults"
+PUBLISH_BROADCASTS = "/raftsched.v1.BroadcastService/PublishBroadcasts"
+LONG_POLLS = ("/raftsched.v1.ExecutionService/WaitForResults", "/raftsched.v1.BroadcastService/ReceiveBroadcasts")
 WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
 # Health checks are not authorized. Load balancers and orchestrators have no token, and learn only whether the node is
 # serving.
@@ -103,6 +104,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
     "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
+    "Broadcast": {_ANYONE: "ReceiveBroadcasts", Rule((ROLE_EDITOR, ROLE_WORKER)): "PublishBroadcasts"},
     "Child": {
         _ANYONE: "ListChildren GetJournal",
         _START: "SignalJob",

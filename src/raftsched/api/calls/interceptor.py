@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.access.guard import Behaviour, Guard
-from raftsched.api.access.required_roles import SEND_JOBS, UNCHECKED_PREFIX, WAIT_FOR_RESULTS
+from raftsched.api.access.required_roles import LONG_POLLS, PUBLISH_BROADCASTS, SEND_JOBS, UNCHECKED_PREFIX
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
@@ -68,6 +68,7 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/PreviewSchedule": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/TriggerJob": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.JobService/UpdateJob": MAX_JOB_REQUEST_BYTES,
+    PUBLISH_BROADCASTS: MAX_JOB_REQUEST_BYTES,
 }
 PUBLIC_PREFIX = "/raftsched.v1."
 # Calls that fail with these codes are logged as warnings, unless the cause is nearly full disks. Other failures are the
@@ -110,7 +111,7 @@ class CallInterceptor(Interceptor):
             return self._wrap_sends(handler, behaviour)
         checked = not handler.request_streaming and method.startswith(PUBLIC_PREFIX)
         # Long polls have a limit of their own.
-        counted = checked and not handler.response_streaming and method != WAIT_FOR_RESULTS
+        counted = checked and not handler.response_streaming and method not in LONG_POLLS
 
         if inspect.isasyncgenfunction(behaviour):
             behaviour = partial(_write_all, behaviour)
@@ -128,7 +129,7 @@ class CallInterceptor(Interceptor):
             async with self._map_errors(context, method):
                 if isinstance(request, DecodeError | RaftschedError):
                     raise request
-                if method == WAIT_FOR_RESULTS:
+                if method in LONG_POLLS:
                     with self.meters.timed(None):
                         return await behaviour(request, context)
                 if not counted:

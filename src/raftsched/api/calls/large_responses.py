@@ -9,6 +9,7 @@ from raftsched.api.calls.large_requests import LARGE_BYTES
 
 # The calls that may return a large payload or result. They change nothing, and so can be repeated.
 READS_OF_VALUES = (
+    "/raftsched.v1.BroadcastService/ReceiveBroadcasts",
     "/raftsched.v1.ChildService/ListChildren",
     "/raftsched.v1.ExecutionService/GetExecution",
     "/raftsched.v1.ExecutionService/GetResult",

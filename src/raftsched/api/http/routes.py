@@ -11,6 +11,7 @@ LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListE
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup")
 WAIT = Route("POST", "/api/results:wait", "Execution.WaitForResults")
+RECEIVE = Route("POST", "/api/broadcasts:receive", "Broadcast.ReceiveBroadcasts")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
 ROUTES = (
@@ -109,6 +110,8 @@ ROUTES = (
     Route("GET", "/api/alert-channels/{name=channel}/deliveries", "Alert.ListAlertDeliveries"),
     Route("GET", "/api/audit", "Audit.ListAuditRecords"),
     EVENTS,
+    Route("POST", "/api/broadcasts:publish", "Broadcast.PublishBroadcasts"),
+    RECEIVE,
     Route("POST", "/api/dedup-keys:claim", "Dedup.Claim"),
     Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
     Route("POST", "/api/dedup-keys:bulk-change", "Dedup.BulkChangeKeys"),

@@ -160,6 +160,8 @@ class NodePool(ABC):
         # Where the search for a healthy node begins. It starts at random, so that processes that start together do not
         # all pick the same node.
         self._next = random.randrange(len(self._nodes))
+        # The node of the calls with `is_sticky`, until it fails.
+        self._sticky: Node | None = None
         # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
         self._response_time_s = 0.0
         # When a write last succeeded.
@@ -203,6 +205,7 @@ class NodePool(ABC):
         mutates: bool = False,
         before: RaftschedError | None = None,
         work_s: float = 0.0,
+        is_sticky: bool = False,
     ) -> Response:
         """Calls `method` on one node after another, and returns the first response within `timeout_s`.
 
@@ -216,6 +219,7 @@ class NodePool(ABC):
                 their own.
             before: The error of earlier attempts at the same request, made outside this call.
             work_s: Extra time for each attempt, for a large request.
+            is_sticky: Use the same node as the previous such call, unless that node has failed.
         """
         self.enter_loop()
         began_s = blocking.now_s()
@@ -231,7 +235,7 @@ class NodePool(ABC):
         outage_deadline_s = min(deadline_s, began_s + current_timeout_s(timeout_s)) if work_s else deadline_s
         is_small_send = limit is not None and not work_s
         while True:
-            node = self._pick() if address is None else self._named(address)
+            node = self._choose(is_sticky) if address is None else self._named(address)
             sent_s = blocking.now_s()
             # A node that timed out before gets only a short probe. If it is picked during its cooldown, it is the last
             # resort and gets the full time.
@@ -282,19 +286,34 @@ class NodePool(ABC):
                     self._warn(deadline_s - now_s, best_error)
             await blocking.sleep(wait_s)
 
-    async def long_poll(self, method: Method[Request, Response], request: Request, wait_s: float) -> Response:
+    async def long_poll(
+        self, method: Method[Request, Response], request: Request, wait_s: float, *, is_sticky: bool = False
+    ) -> Response:
         """Makes one attempt at a call whose node may wait for `wait_s`, which does not count as a slow response.
 
         The pool's limits on connections do not apply, so the caller has to limit the number of these calls.
         """
         self.enter_loop()
-        node = self._pick()
+        node = self._choose(is_sticky)
         try:
             return await self._attempt(node, method, request, wait_s + max(_FIRST_ATTEMPT_S, 2 * self._response_time_s))
         except RaftschedError as error:
             if error.retryable and error.status_code != code_pb2.RESOURCE_EXHAUSTED:
                 node.failed(timed_out=error.status_code == code_pb2.DEADLINE_EXCEEDED)
             raise
+
+    def leave_sticky_node(self) -> None:
+        """Makes the next call with `is_sticky` prefer another node."""
+        if self._sticky is not None:
+            self._sticky.failed(timed_out=False)
+
+    def _choose(self, is_sticky: bool) -> Node:
+        if not is_sticky:
+            return self._pick()
+        # Only a success resets the cooldown, so a node that has failed is left even if its cooldown is over.
+        if self._sticky is None or self._sticky.cooldown_until_s:
+            self._sticky = self._pick()
+        return self._sticky
 
     def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
         return _FIRST_ATTEMPT_S

@@ -16,6 +16,7 @@ from raftsched.v1 import (
     apply_pb2,
     audit_pb2,
     backfill_pb2,
+    broadcast_pb2,
     bulk_pb2,
     calendar_pb2,
     child_pb2,
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from raftsched.v1.apply_pb2_grpc import ApplyServiceAsyncStub
     from raftsched.v1.audit_pb2_grpc import AuditServiceAsyncStub
     from raftsched.v1.backfill_pb2_grpc import BackfillServiceAsyncStub
+    from raftsched.v1.broadcast_pb2_grpc import BroadcastServiceAsyncStub
     from raftsched.v1.bulk_pb2_grpc import BulkServiceAsyncStub
     from raftsched.v1.calendar_pb2_grpc import CalendarServiceAsyncStub
     from raftsched.v1.child_pb2_grpc import ChildServiceAsyncStub
@@ -130,6 +132,7 @@ class Stubs:
         self.dedup: DedupServiceAsyncStub = stub(dedup_pb2)
         self.limits: LimitServiceAsyncStub = stub(limit_pb2)
         self.backfills: BackfillServiceAsyncStub = stub(backfill_pb2)
+        self.broadcasts: BroadcastServiceAsyncStub = stub(broadcast_pb2)
 
 
 class Rpc(Protocol[Request_contra, Response_co]):

@@ -16,7 +16,7 @@ RECOVERY_STAGE_ASKING: RecoveryStage
 RECOVERY_STAGE_FILLING: RecoveryStage
 
 class PeerMessage(_message.Message):
-    __slots__ = ("term", "report", "hello", "welcome", "refusal", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "forward", "read_request", "read_reply", "change_request", "change_reply", "snapshot_chunk", "snapshot_reply")
+    __slots__ = ("term", "report", "hello", "welcome", "refusal", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "forward", "read_request", "read_reply", "change_request", "change_reply", "snapshot_chunk", "snapshot_reply", "broadcast_batch", "broadcast_reply")
     TERM_FIELD_NUMBER: _ClassVar[int]
     REPORT_FIELD_NUMBER: _ClassVar[int]
     HELLO_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,8 @@ class PeerMessage(_message.Message):
     CHANGE_REPLY_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_CHUNK_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_REPLY_FIELD_NUMBER: _ClassVar[int]
+    BROADCAST_BATCH_FIELD_NUMBER: _ClassVar[int]
+    BROADCAST_REPLY_FIELD_NUMBER: _ClassVar[int]
     term: int
     report: bytes
     hello: Hello
@@ -51,7 +53,9 @@ class PeerMessage(_message.Message):
     change_reply: ChangeReply
     snapshot_chunk: SnapshotChunk
     snapshot_reply: SnapshotReply
-    def __init__(self, term: _Optional[int] = ..., report: _Optional[bytes] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., read_request: _Optional[_Union[ReadRequest, _Mapping]] = ..., read_reply: _Optional[_Union[ReadReply, _Mapping]] = ..., change_request: _Optional[_Union[ChangeRequest, _Mapping]] = ..., change_reply: _Optional[_Union[ChangeReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ...) -> None: ...
+    broadcast_batch: BroadcastBatch
+    broadcast_reply: BroadcastReply
+    def __init__(self, term: _Optional[int] = ..., report: _Optional[bytes] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., append: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_reply: _Optional[_Union[AppendReply, _Mapping]] = ..., vote_request: _Optional[_Union[VoteRequest, _Mapping]] = ..., vote_reply: _Optional[_Union[VoteReply, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., read_request: _Optional[_Union[ReadRequest, _Mapping]] = ..., read_reply: _Optional[_Union[ReadReply, _Mapping]] = ..., change_request: _Optional[_Union[ChangeRequest, _Mapping]] = ..., change_reply: _Optional[_Union[ChangeReply, _Mapping]] = ..., snapshot_chunk: _Optional[_Union[SnapshotChunk, _Mapping]] = ..., snapshot_reply: _Optional[_Union[SnapshotReply, _Mapping]] = ..., broadcast_batch: _Optional[_Union[BroadcastBatch, _Mapping]] = ..., broadcast_reply: _Optional[_Union[BroadcastReply, _Mapping]] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("node", "cluster", "to", "address", "membership_index", "version", "run", "release", "lowest_level", "highest_level", "pins_level")
@@ -270,3 +274,51 @@ class SnapshotReply(_message.Message):
     installed_index: int
     lacks_room: bool
     def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., corrupt: bool = ..., installed_index: _Optional[int] = ..., lacks_room: bool = ...) -> None: ...
+
+class BroadcastBatch(_message.Message):
+    __slots__ = ("incarnation", "exchange", "after", "through", "newest", "messages", "lost", "lost_through", "lost_age_ms")
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    LOST_THROUGH_FIELD_NUMBER: _ClassVar[int]
+    LOST_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    incarnation: int
+    exchange: int
+    after: int
+    through: int
+    newest: int
+    messages: _containers.RepeatedCompositeFieldContainer[ForwardedBroadcast]
+    lost: _containers.RepeatedCompositeFieldContainer[ForwardedBroadcast]
+    lost_through: int
+    lost_age_ms: int
+    def __init__(self, incarnation: _Optional[int] = ..., exchange: _Optional[int] = ..., after: _Optional[int] = ..., through: _Optional[int] = ..., newest: _Optional[int] = ..., messages: _Optional[_Iterable[_Union[ForwardedBroadcast, _Mapping]]] = ..., lost: _Optional[_Iterable[_Union[ForwardedBroadcast, _Mapping]]] = ..., lost_through: _Optional[int] = ..., lost_age_ms: _Optional[int] = ...) -> None: ...
+
+class ForwardedBroadcast(_message.Message):
+    __slots__ = ("sequence", "namespace", "topic", "data", "age_ms", "request_id")
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    namespace: str
+    topic: str
+    data: bytes
+    age_ms: int
+    request_id: str
+    def __init__(self, sequence: _Optional[int] = ..., namespace: _Optional[str] = ..., topic: _Optional[str] = ..., data: _Optional[bytes] = ..., age_ms: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class BroadcastReply(_message.Message):
+    __slots__ = ("incarnation", "exchange", "received")
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_FIELD_NUMBER: _ClassVar[int]
+    incarnation: int
+    exchange: int
+    received: int
+    def __init__(self, incarnation: _Optional[int] = ..., exchange: _Optional[int] = ..., received: _Optional[int] = ...) -> None: ...

@@ -37,11 +37,13 @@ LEAST_ROLES = (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
     ),
-    (r"(Get|List|Preview|Compare|Watch|Wait|Explain|Who).*", 0),
+    (r"(Get|List|Preview|Compare|Watch|Wait|Receive|Explain|Who).*", 0),
     (r"(Pause|Resume|Trigger|Retry|Replay|Discard|Cancel|Signal).*|CreateBackfill|CreateBulkAction", 1),
     (r".*", 2),
 )
-OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules"
+OF_WORKERS = (
+    r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules|.*Broadcasts"
+)
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
@@ -92,6 +94,8 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "grant": {"namespace": namespace, "name": "new", "role": access_pb2.ROLE_VIEWER},
         "completions": [claim],
         "from_oldest": True,
+        "messages": [{"topic": "t"}],
+        "topics": ["t"],
     }
     request.MergeFrom(type(request)(**{key: value for key, value in values.items() if key in fields}))
     return request

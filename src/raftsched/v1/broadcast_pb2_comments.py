@@ -1,0 +1,20 @@
+# Generated from raftsched/v1/broadcast.proto by proto/generate.py. DO NOT EDIT!
+COMMENTS = {
+    'raftsched.v1.BroadcastService': 'Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.',
+    'raftsched.v1.BroadcastService.PublishBroadcasts': 'Publishes messages. It returns before other nodes have them.',
+    'raftsched.v1.BroadcastService.ReceiveBroadcasts': 'A long poll for the messages after a cursor. Messages that were published through one node keep their order.',
+    'raftsched.v1.Broadcast.topic': '1–200 characters. Topics are compared exactly, and need not be created.',
+    'raftsched.v1.Broadcast.data': 'Up to 4 MiB.',
+    'raftsched.v1.PublishBroadcastsRequest.namespace': '"default" when empty.',
+    'raftsched.v1.PublishBroadcastsRequest.messages': '1–1,000 messages, in a request of up to 5 MiB.',
+    'raftsched.v1.PublishBroadcastsRequest.request_id': 'A node ignores the request if it has recently seen messages with this id, whatever their content.',
+    'raftsched.v1.PublishBroadcastsResponse.lacks_quorum': 'Whether this node may be cut off from the others. The next call should prefer another node.',
+    'raftsched.v1.ReceiveBroadcastsRequest.namespace': '"default" when empty.',
+    'raftsched.v1.ReceiveBroadcastsRequest.topics': '1–100 topics.',
+    'raftsched.v1.ReceiveBroadcastsRequest.cursor': 'The cursor of the previous response, from any node. Without one, the call returns at once with a cursor for "now".',
+    'raftsched.v1.ReceiveBroadcastsRequest.wait': 'How long to wait if there is no message, up to 25 s.',
+    'raftsched.v1.ReceiveBroadcastsResponse.messages': 'About 1 MiB at most, or one larger message. The next call returns the rest.',
+    'raftsched.v1.ReceiveBroadcastsResponse.cursor': 'Pass this to the next call, even if there were no messages.',
+    'raftsched.v1.ReceiveBroadcastsResponse.missed': "Whether messages after the request's cursor may have been lost: they were evicted, or a node has restarted.",
+    'raftsched.v1.ReceiveBroadcastsResponse.lacks_quorum': 'Whether this node may be cut off from the others. The next call should prefer another node.',
+}
