@@ -239,6 +239,16 @@ def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedClus
     assert "SUCCEEDED" in str(old_command("job", "history", job_id))
 
 
+@one_node
+@pytest.mark.soak
+async def test_the_previous_release_refuses_puts_and_reads_of_keys_by_name(cluster: MixedCluster) -> None:
+    cluster.start_all(PREVIOUS.python)
+    async with Client([cluster.addresses[1]]) as client:
+        calls = client.put_keys({"a": b""}), client.get_key("a"), client.get_key("b")
+        errors = await asyncio.gather(*calls, return_exceptions=True)
+    assert [one.field for one in errors if isinstance(one, NodeTooOld)] == ["completions[0].put", *2 * ["read_only"]]
+
+
 async def test_a_large_payload_is_refused_with_the_release_that_it_needs(client: Client) -> None:
     for size in (300_000, 4 << 20):
         with pytest.raises((InvalidField, NodeTooOld), match=r"0\.5\.0"):

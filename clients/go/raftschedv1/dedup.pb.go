@@ -45,7 +45,10 @@ type ClaimRequest struct {
 	// Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds
 	// the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has
 	// ended, as it has when it is a dead letter. Excludes keep_while_unfinished, and needs cluster level 5. Since 0.5.0.
-	RecordsStart  bool `protobuf:"varint,8,opt,name=records_start,json=recordsStart,proto3" json:"records_start,omitempty"`
+	RecordsStart bool `protobuf:"varint,8,opt,name=records_start,json=recordsStart,proto3" json:"records_start,omitempty"`
+	// Only reads the key, linearizably and without a lease: `completed` says whether it is completed and unexpired. Set
+	// no other field but `namespace` and `key`. The keys of steps are refused. Needs cluster level 5. Since 0.5.0.
+	ReadOnly      bool `protobuf:"varint,9,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,6 +135,13 @@ func (x *ClaimRequest) GetStep() *StepCall {
 func (x *ClaimRequest) GetRecordsStart() bool {
 	if x != nil {
 		return x.RecordsStart
+	}
+	return false
+}
+
+func (x *ClaimRequest) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
 	}
 	return false
 }
@@ -230,7 +240,11 @@ type CompleteRequest struct {
 	// Up to 64 KiB.
 	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
 	// Set exactly if the claim has set it. Since 0.5.0.
-	Step          *StepCall `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`
+	Step *StepCall `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`
+	// Stores the key as completed without a claim, and replaces what was there. If an attempt has claimed the key, its
+	// completion succeeds and changes nothing. Excludes `token` and `step`. The keys of steps and of recorded starts are
+	// refused. Needs cluster level 5. Since 0.5.0.
+	Put           *KeyPut `protobuf:"bytes,6,opt,name=put,proto3" json:"put,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +314,68 @@ func (x *CompleteRequest) GetStep() *StepCall {
 	return nil
 }
 
+func (x *CompleteRequest) GetPut() *KeyPut {
+	if x != nil {
+		return x.Put
+	}
+	return nil
+}
+
+// A call that contains a put needs the role editor, and is refused as a whole while the disks are nearly full.
+type KeyPut struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How long the key is kept, 1 s to 1 year; 7 days when unset.
+	Keep *durationpb.Duration `protobuf:"bytes,1,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Makes a retry change nothing, so that it cannot undo a later put. Several keys may share one id.
+	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyPut) Reset() {
+	*x = KeyPut{}
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyPut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyPut) ProtoMessage() {}
+
+func (x *KeyPut) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyPut.ProtoReflect.Descriptor instead.
+func (*KeyPut) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *KeyPut) GetKeep() *durationpb.Duration {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+func (x *KeyPut) GetRequestId() string {
+	if x != nil && x.RequestId != nil {
+		return *x.RequestId
+	}
+	return ""
+}
+
 type CompleteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -309,7 +385,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[3]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +397,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[3]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +410,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CompleteResponse) GetIndex() uint64 {
@@ -355,7 +431,7 @@ type BulkChangeKeysRequest struct {
 
 func (x *BulkChangeKeysRequest) Reset() {
 	*x = BulkChangeKeysRequest{}
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[4]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +443,7 @@ func (x *BulkChangeKeysRequest) String() string {
 func (*BulkChangeKeysRequest) ProtoMessage() {}
 
 func (x *BulkChangeKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[4]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +456,7 @@ func (x *BulkChangeKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BulkChangeKeysRequest.ProtoReflect.Descriptor instead.
 func (*BulkChangeKeysRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BulkChangeKeysRequest) GetCompletions() []*CompleteRequest {
@@ -407,7 +483,7 @@ type BulkChangeKeysResponse struct {
 
 func (x *BulkChangeKeysResponse) Reset() {
 	*x = BulkChangeKeysResponse{}
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[5]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +495,7 @@ func (x *BulkChangeKeysResponse) String() string {
 func (*BulkChangeKeysResponse) ProtoMessage() {}
 
 func (x *BulkChangeKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[5]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +508,7 @@ func (x *BulkChangeKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BulkChangeKeysResponse.ProtoReflect.Descriptor instead.
 func (*BulkChangeKeysResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BulkChangeKeysResponse) GetOutcomes() []*KeyOutcome {
@@ -456,7 +532,7 @@ type KeyOutcome struct {
 
 func (x *KeyOutcome) Reset() {
 	*x = KeyOutcome{}
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[6]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +544,7 @@ func (x *KeyOutcome) String() string {
 func (*KeyOutcome) ProtoMessage() {}
 
 func (x *KeyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_dedup_proto_msgTypes[6]
+	mi := &file_raftsched_v1_dedup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +557,7 @@ func (x *KeyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyOutcome.ProtoReflect.Descriptor instead.
 func (*KeyOutcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_dedup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *KeyOutcome) GetOutcome() isKeyOutcome_Outcome {
@@ -545,7 +621,7 @@ var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xab\x02\n" +
+	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\xc8\x02\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -554,7 +630,8 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\fexecution_id\x18\x05 \x01(\x04R\vexecutionId\x122\n" +
 	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\x12*\n" +
 	"\x04step\x18\a \x01(\v2\x16.raftsched.v1.StepCallR\x04step\x12#\n" +
-	"\rrecords_start\x18\b \x01(\bR\frecordsStart\"\xd3\x01\n" +
+	"\rrecords_start\x18\b \x01(\bR\frecordsStart\x12\x1b\n" +
+	"\tread_only\x18\t \x01(\bR\breadOnly\"\xd3\x01\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +
@@ -563,13 +640,19 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"ownerToken\x12;\n" +
 	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"\x9b\x01\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\"\xc3\x01\n" +
 	"\x0fCompleteRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x06R\x05token\x12\x16\n" +
 	"\x06result\x18\x04 \x01(\fR\x06result\x12*\n" +
-	"\x04step\x18\x05 \x01(\v2\x16.raftsched.v1.StepCallR\x04step\"(\n" +
+	"\x04step\x18\x05 \x01(\v2\x16.raftsched.v1.StepCallR\x04step\x12&\n" +
+	"\x03put\x18\x06 \x01(\v2\x14.raftsched.v1.KeyPutR\x03put\"j\n" +
+	"\x06KeyPut\x12-\n" +
+	"\x04keep\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12\"\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"\v_request_id\"(\n" +
 	"\x10CompleteResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x8c\x01\n" +
 	"\x15BulkChangeKeysRequest\x12?\n" +
@@ -604,42 +687,45 @@ func file_raftsched_v1_dedup_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_dedup_proto_rawDescData
 }
 
-var file_raftsched_v1_dedup_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_raftsched_v1_dedup_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_raftsched_v1_dedup_proto_goTypes = []any{
 	(*ClaimRequest)(nil),           // 0: raftsched.v1.ClaimRequest
 	(*ClaimResponse)(nil),          // 1: raftsched.v1.ClaimResponse
 	(*CompleteRequest)(nil),        // 2: raftsched.v1.CompleteRequest
-	(*CompleteResponse)(nil),       // 3: raftsched.v1.CompleteResponse
-	(*BulkChangeKeysRequest)(nil),  // 4: raftsched.v1.BulkChangeKeysRequest
-	(*BulkChangeKeysResponse)(nil), // 5: raftsched.v1.BulkChangeKeysResponse
-	(*KeyOutcome)(nil),             // 6: raftsched.v1.KeyOutcome
-	(*durationpb.Duration)(nil),    // 7: google.protobuf.Duration
-	(*StepCall)(nil),               // 8: raftsched.v1.StepCall
-	(*timestamppb.Timestamp)(nil),  // 9: google.protobuf.Timestamp
-	(*CreateError)(nil),            // 10: raftsched.v1.CreateError
+	(*KeyPut)(nil),                 // 3: raftsched.v1.KeyPut
+	(*CompleteResponse)(nil),       // 4: raftsched.v1.CompleteResponse
+	(*BulkChangeKeysRequest)(nil),  // 5: raftsched.v1.BulkChangeKeysRequest
+	(*BulkChangeKeysResponse)(nil), // 6: raftsched.v1.BulkChangeKeysResponse
+	(*KeyOutcome)(nil),             // 7: raftsched.v1.KeyOutcome
+	(*durationpb.Duration)(nil),    // 8: google.protobuf.Duration
+	(*StepCall)(nil),               // 9: raftsched.v1.StepCall
+	(*timestamppb.Timestamp)(nil),  // 10: google.protobuf.Timestamp
+	(*CreateError)(nil),            // 11: raftsched.v1.CreateError
 }
 var file_raftsched_v1_dedup_proto_depIdxs = []int32{
-	7,  // 0: raftsched.v1.ClaimRequest.keep:type_name -> google.protobuf.Duration
-	8,  // 1: raftsched.v1.ClaimRequest.step:type_name -> raftsched.v1.StepCall
-	9,  // 2: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
-	8,  // 3: raftsched.v1.CompleteRequest.step:type_name -> raftsched.v1.StepCall
-	2,  // 4: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
-	0,  // 5: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
-	6,  // 6: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
-	3,  // 7: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
-	1,  // 8: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
-	10, // 9: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
-	0,  // 10: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
-	2,  // 11: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
-	4,  // 12: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
-	1,  // 13: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
-	3,  // 14: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
-	5,  // 15: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
-	13, // [13:16] is the sub-list for method output_type
-	10, // [10:13] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	8,  // 0: raftsched.v1.ClaimRequest.keep:type_name -> google.protobuf.Duration
+	9,  // 1: raftsched.v1.ClaimRequest.step:type_name -> raftsched.v1.StepCall
+	10, // 2: raftsched.v1.ClaimResponse.expire_time:type_name -> google.protobuf.Timestamp
+	9,  // 3: raftsched.v1.CompleteRequest.step:type_name -> raftsched.v1.StepCall
+	3,  // 4: raftsched.v1.CompleteRequest.put:type_name -> raftsched.v1.KeyPut
+	8,  // 5: raftsched.v1.KeyPut.keep:type_name -> google.protobuf.Duration
+	2,  // 6: raftsched.v1.BulkChangeKeysRequest.completions:type_name -> raftsched.v1.CompleteRequest
+	0,  // 7: raftsched.v1.BulkChangeKeysRequest.claims:type_name -> raftsched.v1.ClaimRequest
+	7,  // 8: raftsched.v1.BulkChangeKeysResponse.outcomes:type_name -> raftsched.v1.KeyOutcome
+	4,  // 9: raftsched.v1.KeyOutcome.completion:type_name -> raftsched.v1.CompleteResponse
+	1,  // 10: raftsched.v1.KeyOutcome.claim:type_name -> raftsched.v1.ClaimResponse
+	11, // 11: raftsched.v1.KeyOutcome.error:type_name -> raftsched.v1.CreateError
+	0,  // 12: raftsched.v1.DedupService.Claim:input_type -> raftsched.v1.ClaimRequest
+	2,  // 13: raftsched.v1.DedupService.Complete:input_type -> raftsched.v1.CompleteRequest
+	5,  // 14: raftsched.v1.DedupService.BulkChangeKeys:input_type -> raftsched.v1.BulkChangeKeysRequest
+	1,  // 15: raftsched.v1.DedupService.Claim:output_type -> raftsched.v1.ClaimResponse
+	4,  // 16: raftsched.v1.DedupService.Complete:output_type -> raftsched.v1.CompleteResponse
+	6,  // 17: raftsched.v1.DedupService.BulkChangeKeys:output_type -> raftsched.v1.BulkChangeKeysResponse
+	15, // [15:18] is the sub-list for method output_type
+	12, // [12:15] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_dedup_proto_init() }
@@ -649,7 +735,8 @@ func file_raftsched_v1_dedup_proto_init() {
 	}
 	file_raftsched_v1_child_proto_init()
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_dedup_proto_msgTypes[6].OneofWrappers = []any{
+	file_raftsched_v1_dedup_proto_msgTypes[3].OneofWrappers = []any{}
+	file_raftsched_v1_dedup_proto_msgTypes[7].OneofWrappers = []any{
 		(*KeyOutcome_Completion)(nil),
 		(*KeyOutcome_Claim)(nil),
 		(*KeyOutcome_Error)(nil),
@@ -660,7 +747,7 @@ func file_raftsched_v1_dedup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_dedup_proto_rawDesc), len(file_raftsched_v1_dedup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -180,6 +180,15 @@ class Context:
             keep=keep,
         )
 
+    def get_key(self, key: str) -> bytes | None:
+        """Returns the value of a deduplication key in the job's namespace, or None; see `Client.get_key`."""
+        calls = BlockingCalls(self._calls)
+        return calls.wait(calls.ask(partial(Client.get_key, key=key, namespace=self.namespace)))
+
+    async def get_key_async(self, key: str) -> bytes | None:
+        """The awaitable form of `get_key`."""
+        return await self._calls.ask(partial(Client.get_key, key=key, namespace=self.namespace))
+
     def claim_start(self, key: str = "") -> bool:
         """Records in the cluster that this execution has started its work, and says whether this lease is the first.
 

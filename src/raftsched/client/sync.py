@@ -225,6 +225,8 @@ class SyncClient:
     alert_deliveries = _iterating(Client.alert_deliveries)
     claim_key = _blocking(Client.claim_key)
     complete_key = _blocking(Client.complete_key)
+    put_keys = _blocking(Client.put_keys)
+    get_key = _blocking(Client.get_key)
     preview_backfill = _blocking(Client.preview_backfill)
     create_backfill = _blocking(Client.create_backfill)
     get_backfill = _blocking(Client.get_backfill)

@@ -125,6 +125,7 @@ BULK_CONTENT_FILTERS = 5  # Bulk actions accept the filters `text`, `payload_con
 CREATE_MANY = 5  # The single creates of a round share one command.
 JOURNALS = 5  # An execution's steps, spawns and waits are recorded in its journal.
 KEY_HOLDERS = 5  # A cancelled handler keeps its keys until it stops, and a job key covers all descendants.
+KEY_PUTS_AND_READS = 5  # A dedup key can be stored and read without a lease.
 LARGE_VALUES = 5  # Payloads and results may have 4 MiB, and sessions say whether they accept such payloads.
 LASTING_FAILURES = 5  # An upstream that has failed still counts as failed after it is cancelled.
 LEASE_MANY = 5  # One command leases executions to many workers.

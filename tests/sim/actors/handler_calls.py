@@ -5,7 +5,15 @@ from collections.abc import Callable
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import ExecutionNotFound, KeyNotOwned, LeaseOver, NodeTooOld, NoResult, RaftschedError
+from raftsched.model.errors import (
+    DisksNearlyFull,
+    ExecutionNotFound,
+    KeyNotOwned,
+    LeaseOver,
+    NodeTooOld,
+    NoResult,
+    RaftschedError,
+)
 from raftsched.v1 import dedup_pb2, execution_pb2, job_pb2
 from tests.sim.actors.worker_state import LeasedExecution
 from tests.sim.checks.dedup_watch import Done
@@ -122,6 +130,30 @@ class HandlerCalls:
                 self._refused(found.error, LeaseOver)
 
         self.call("claim", request, on_response)
+
+    def put_and_read(self, leased: LeasedExecution, values: tuple[bytes, ...] = (b"first", b"last")) -> None:
+        """Puts the values under a key of this lease, one after another, and then checks that a read finds the last."""
+        key, keep_ms = f"put/{leased.execution}/{leased.token}", KEEP_MS[-1]
+        until_ms = self._cluster_ms() + keep_ms
+        request = dedup_pb2.CompleteRequest(key=key, result=values[0], put={"request_id": values[0].decode()})
+        request.put.keep.FromMilliseconds(keep_ms)
+
+        def on_put(found: CallResult) -> None:
+            if found.response is None:
+                if found.error is not None and not isinstance(found.error, NodeTooOld):
+                    self._refused(found.error, DisksNearlyFull)
+            elif values[1:]:
+                self.put_and_read(leased, values[1:])
+            else:
+                self._ledger.keys.confirm(key, Done(0, values[0], self._cluster_ms(), until_ms))
+                self.call("claim", dedup_pb2.ClaimRequest(key=key, read_only=True), on_read)
+
+        def on_read(found: CallResult) -> None:
+            if found.response is not None:
+                self._ledger.count("put keys read")
+                self._check_claim(self._ledger.keys.done.get(key), leased, key, found.response)
+
+        self.call("complete", request, on_put)
 
     def _check_claim(
         self, known: Done | None, leased: LeasedExecution, key: str, response: dedup_pb2.ClaimResponse

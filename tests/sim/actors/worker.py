@@ -514,6 +514,8 @@ class SimWorker:
             self._handler_calls.read_upstream(leased)
         if leased.execution % 8 == 0:
             self._handler_calls.claim_start(leased)
+        if leased.execution % 32 == 5:
+            self._handler_calls.put_and_read(leased)
         if leased.handler == ONCE:
             self._handler_calls.do_once(leased, partial(self._done_once, leased))
             return

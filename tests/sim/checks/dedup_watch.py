@@ -51,6 +51,9 @@ def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
     new = DedupRow.unpack(value)
     before = context.writer.get(context.tables.dedup, key)
     old = DedupRow.unpack(before) if before is not None else None
+    if old is not None and old.token == new.token == 0:
+        # A put replaces an earlier put.
+        return
     if old is not None and old.completed and old.expiry_ms <= context.now_ms:
         old = None
     if old is not None and old.completed and (new.token, new.completed, new.result) != (old.token, True, old.result):

@@ -141,3 +141,7 @@ def leak_a_printing_thread(context: Context, _payload: bytes) -> None:
 
 def claim_start_twice(context: Context, _payload: bytes) -> list[bool]:
     return [context.claim_start(), context.claim_start()]
+
+
+def read_key(context: Context, payload: bytes) -> bytes | None:
+    return context.get_key(payload.decode())

@@ -30,6 +30,7 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.dedup import Dedup, HandlerCalls
+from raftsched.client.threadless import ThreadlessClient
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import serving
 from tests.waiting import DEADLINE_S, eventually
@@ -349,3 +350,22 @@ async def test_a_handler_in_a_thread_or_a_process_claims_its_start(node: str) ->
         for handler in worker.handler_names:
             job = await client.create(handler, queue="blocking-starts")
             assert await client.wait_value(job.id) == [True, True]
+
+
+async def test_handlers_of_every_kind_read_a_key_that_the_threadless_client_has_put(node: str) -> None:
+    def put() -> list[bytes | None]:
+        with SyncClient([node], "marks") as settings, ThreadlessClient.like(settings) as threadless:
+            threadless.put_keys({"a": b"1", "b": b"2"})
+            return [threadless.get_key(key) for key in "bc"]
+
+    async def read(context: Context, payload: bytes) -> bytes | None:
+        return (await asyncio.gather(context.claim_start_async(), context.get_key_async(payload.decode())))[1]
+
+    assert await asyncio.to_thread(put) == [b"2", None]
+    worker = Worker([node], queues=["marks"])
+    worker.handler("loop")(read)
+    worker.handler("thread")(handlers_for_processes.read_key)
+    worker.handler("process", process=True)(handlers_for_processes.read_key)
+    async with Client([node], "marks") as client, serving(worker):
+        for handler in worker.handler_names:
+            assert await client.wait_result(await client.create(handler, queue="marks", payload=b"a")) == b"1"

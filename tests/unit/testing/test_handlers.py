@@ -292,3 +292,20 @@ def test_a_worker_follows_its_reconfiguration(app: Worker, cluster: LocalCluster
     assert cluster.run_until_idle() == []
     app.reconfigure(concurrency=1)
     assert len(cluster.run_until_idle()) == 1
+
+
+def test_a_handler_finds_a_put_key_done_until_it_expires(app: Worker, cluster: LocalCluster) -> None:
+    seen = []
+
+    @app.handler("ship")
+    def ship(context: Context) -> None:
+        value = context.get_key("order-7")
+        with context.dedup("order-7") as once:
+            seen.append((value, once.done))
+
+    cluster.add_worker(app)
+    cluster.client.put_keys({"order-7": b"refunded"}, keep=timedelta(days=30))
+    for days in (29, 31):
+        cluster.client.create("ship", delay=timedelta(days=days))
+    cluster.advance(timedelta(days=32))
+    assert seen == [(b"refunded", True), (None, False)]

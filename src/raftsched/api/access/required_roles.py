@@ -162,6 +162,11 @@ def rule_of(method: str, request: Any = None) -> Rule:
         return bulk_rule(request.action.kind)
     if name == "Apply" and request.limits:
         return Rule((ROLE_ADMIN,), runs=True, cluster=True)
+    if name in ("Complete", "BulkChangeKeys"):
+        # A put overwrites any key of the namespace, whereas a worker may change only the keys that it has claimed.
+        completions = [request] if name == "Complete" else request.completions
+        if any(one.HasField("put") for one in completions):
+            return _EDIT
     if name == "Explain" and request.HasField("queue"):
         return _VIEW_CLUSTER
     return _RULES.get(method, _ADMINISTER)

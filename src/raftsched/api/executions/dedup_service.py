@@ -1,15 +1,18 @@
 """DedupService: lets a handler claim and complete a dedup key, so that its side effect happens once.
 
 Execution is at least once, so a handler may run twice. It claims a key before the side effect, and completes the key
-afterwards. A later claim of the same key then returns the stored result.
+afterwards. A later claim of the same key then returns the stored result. Keys can also be put and read without a lease.
 """
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from itertools import groupby
 
+from google.protobuf.message import Message
+
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import key_of
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
 from raftsched.inputs import validate
@@ -19,6 +22,8 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
+from raftsched.store import keys
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
 
 
@@ -29,12 +34,12 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         self._gate = gate
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
-        claim = _claim_command(request, await self._level_for([request], context))
+        claim = _claim_command(request, await self._level_for((), [request], context))
         return (await self._change_one(command_pb2.ChangeKeys(claims=[claim]), context)).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
-        change = command_pb2.ChangeKeys(completions=[_complete_command(request)])
-        return (await self._change_one(change, context)).completion
+        completion = _complete_command(request, await self._level_for([request], (), context))
+        return (await self._change_one(command_pb2.ChangeKeys(completions=[completion]), context)).completion
 
     async def BulkChangeKeys(
         self, request: dedup_pb2.BulkChangeKeysRequest, context: RpcContext
@@ -47,12 +52,12 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         command = command_pb2.Command()
         completions, claims = command.change_keys.completions, command.change_keys.claims
         invalid: dict[int, Rejected] = {}
+        level = await self._level_for(request.completions, request.claims, context)
         for position, completion in enumerate(request.completions):
             try:
-                _complete_command(completion, completions.add)
-            except InvalidField as error:
+                _complete_command(completion, level, completions.add)
+            except (InvalidField, NodeTooOld) as error:
                 invalid[position] = Rejected(error)
-        level = await self._level_for(request.claims, context)
         for position, claim in enumerate(request.claims, len(request.completions)):
             try:
                 _claim_command(claim, level, claims.add)
@@ -69,11 +74,19 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             response.MergeFromString(one.SerializeToString() * len(list(alike)))
         return response
 
-    async def _level_for(self, claims: Sequence[dedup_pb2.ClaimRequest], context: RpcContext) -> int:
-        """Catches up before a claim is refused for the level, since a node with a replaced disk starts at level 1."""
+    async def _level_for(
+        self,
+        completions: Sequence[dedup_pb2.CompleteRequest],
+        claims: Sequence[dedup_pb2.ClaimRequest],
+        context: RpcContext,
+    ) -> int:
+        """Catches up before a field is refused for the level, since a node with a replaced disk starts at level 1."""
         level = self._gate.core.machine.level
-        if (level < levels.DEDUP_WHILE_UNFINISHED and any(claim.keep_while_unfinished for claim in claims)) or (
-            level < levels.START_RECORDS and any(claim.records_start for claim in claims)
+        if (
+            (level < levels.DEDUP_WHILE_UNFINISHED and any(claim.keep_while_unfinished for claim in claims))
+            or (level < levels.START_RECORDS and any(claim.records_start for claim in claims))
+            or (level < levels.KEY_PUTS_AND_READS and any(claim.read_only for claim in claims))
+            or (level < levels.KEY_PUTS_AND_READS and any(one.HasField("put") for one in completions))
         ):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         return self._gate.core.machine.level
@@ -108,7 +121,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             completed=result.completed,
             result=result.result,
             owner_token=result.token,
-            expire_time=timestamp(result.expiry_ms),
+            expire_time=timestamp(result.expiry_ms) if result.expiry_ms else None,
             index=self._gate.response_index,
         )
         return dedup_pb2.KeyOutcome(claim=claim)
@@ -120,13 +133,13 @@ def _claim_command(
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
     _check_key(key)
+    if request.read_only:
+        levels.require(levels.KEY_PUTS_AND_READS, level, field="read_only")
+        _refuse_other_fields(request, "read_only", ("namespace", "key"))
+        return make(namespace=namespace, key=key, read_only=True)
     validate.check_id(execution, "execution_id")
     validate.check_id(token, "token")
-    keep_ms = limits.DEDUP_KEEP_DEFAULT_MS
-    if request.HasField("keep"):
-        keep_ms = validate.duration_ms(
-            request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
-        )
+    keep_ms = _keep_ms(request, "keep")
     if is_kept := request.keep_while_unfinished:
         levels.require(levels.DEDUP_WHILE_UNFINISHED, level, field="keep_while_unfinished")
     if records_start := request.records_start:
@@ -145,22 +158,48 @@ def _claim_command(
 
 
 def _complete_command(
-    request: dedup_pb2.CompleteRequest, make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey
+    request: dedup_pb2.CompleteRequest,
+    level: int,
+    make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey,
 ) -> command_pb2.CompleteKey:
     namespace = _checked_namespace(request.namespace)
     key, token, result = request.key, request.token, request.result
     _check_key(key)
-    validate.check_id(token, "token")
     if len(result) > limits.SMALL_RESULT_MAX_BYTES:
         raise InvalidField(
             f"{len(result):,} bytes are too many; at most {limits.SMALL_RESULT_MAX_BYTES:,} are allowed",
             field="result",
             limit=str(limits.SMALL_RESULT_MAX_BYTES),
         )
+    if request.HasField("put"):
+        levels.require(levels.KEY_PUTS_AND_READS, level, field="put")
+        _refuse_other_fields(request, "put", ("namespace", "key", "result"))
+        return make(namespace=namespace, key=key, result=result, put=_put_of(request, namespace))
+    validate.check_id(token, "token")
     if step := request.step if request.HasField("step") else None:
         validate.check_id(step.execution_id, "step.execution_id")
         check_error(step.error)
     return make(namespace=namespace, key=key, token=token, result=result, step=step)
+
+
+def _put_of(request: dedup_pb2.CompleteRequest, namespace: str) -> command_pb2.KeyPut:
+    keep_ms, request_id = _keep_ms(request.put, "put.keep"), key_of(request.put)
+    validate.check_request_id(request_id, "put.request_id")
+    fingerprint = keys.digest_key((keys.pack_id(keep_ms), request.result))[:FINGERPRINT_BYTES]
+    once = command_pb2.Once(about=f"dedup/{namespace}/{request.key}", key=request_id, fingerprint=fingerprint)
+    return command_pb2.KeyPut(keep_ms=keep_ms, once=once)
+
+
+def _keep_ms(request: dedup_pb2.ClaimRequest | dedup_pb2.KeyPut, field: str) -> int:
+    if not request.HasField("keep"):
+        return limits.DEDUP_KEEP_DEFAULT_MS
+    return validate.duration_ms(request.keep, field, low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS)
+
+
+def _refuse_other_fields(request: Message, mode: str, allowed: Sequence[str]) -> None:
+    for field, _ in request.ListFields():
+        if field.name != mode and field.name not in allowed:
+            raise InvalidField(f"must be unset with {mode}, which takes only {', '.join(allowed)}", field=field.name)
 
 
 @lru_cache(maxsize=256)

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
 from itertools import chain
+from operator import attrgetter
 from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -328,6 +329,8 @@ class KeyCoalescer(_Coalescer):
     async def _bulk(self, stubs: Stubs, together: Sequence[Pending], **options: Any) -> _Outcomes:
         completions = [queued for queued in together if type(queued.request) is dedup_pb2.CompleteRequest]
         claims = [queued for queued in together if type(queued.request) is dedup_pb2.ClaimRequest]
+        # Reads go last, because the node encodes consecutive equal outcomes only once.
+        claims.sort(key=attrgetter("request.read_only"))
         request = dedup_pb2.BulkChangeKeysRequest(
             completions=[queued.request for queued in completions], claims=[queued.request for queued in claims]
         )

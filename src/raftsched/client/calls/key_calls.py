@@ -1,15 +1,19 @@
-"""Low-level Client methods for deduplication keys. Handlers normally use `Context.dedup` instead.
+"""Client methods for deduplication keys. Handlers normally use `Context.dedup` instead.
 
 A handler claims such a key before a side effect and completes it afterwards, so that a second attempt can skip the side
 effect.
 """
 
+from collections import deque
+from collections.abc import Mapping
 from datetime import timedelta
 from functools import lru_cache
 
+from raftsched.client.calls.coalescing import BULK_KEYS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import from_refusal
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build, set_duration
+from raftsched.client.messages.fields import assign, build, require, set_duration
 from raftsched.client.values import KeyClaim
 from raftsched.v1 import dedup_pb2
 
@@ -67,6 +71,49 @@ class KeyCalls(ClientPart):
         )
         response = await self._keys.call(lambda stubs: stubs.dedup.Complete, request)
         self._index = max(self._index, response.index)
+
+    async def put_keys(self, values: Mapping[str, bytes], *, keep: timedelta | float | None = None) -> None:
+        """Stores deduplication keys as completed, so that `Context.dedup` finds them done. Safe to repeat.
+
+        Each value, of up to 64 KiB, replaces the key's earlier result, and stays for `keep`: 7 days by default, and at
+        most a year. A handler that is inside its `dedup` block continues, but its result is dropped. The keys are not
+        stored atomically, so after an error some of them may be stored.
+
+        It needs the role editor and cluster level 5. Raises DisksNearlyFull, and InvalidField for the key of a step or
+        for one that `Context.claim_start` has recorded.
+        """
+        require(values, Mapping, "values")
+        put = dedup_pb2.KeyPut(request_id=convert.request_id(None))
+        if keep is not None:
+            set_duration(put.keep, keep, "keep")
+        left = deque[Pending]()
+        for key, value in values.items():
+            completion = build(dedup_pb2.CompleteRequest, namespace=self.namespace, key=key, put=put)
+            assign(completion, "result", value, f"values[{key!r}]")
+            left.append(Pending(completion))
+        # Puts bypass the coalescer, because a refusal for the role or the disks would hit the claims in the same call.
+        while completions := [one.request for one in Bulk.take(left, BULK_KEYS)]:
+            request = dedup_pb2.BulkChangeKeysRequest(completions=completions)
+            response = await self._pool.call(
+                lambda stubs: stubs.dedup.BulkChangeKeys, request, timeout_s=self._timeout_s, mutates=True
+            )
+            for completion, outcome in zip(completions, response.outcomes, strict=True):
+                if outcome.HasField("error"):
+                    error = from_refusal(outcome.error)
+                    error.add_note(f"The key is {completion.key!r}.")
+                    raise error
+                self._index = max(self._index, outcome.completion.index)
+
+    async def get_key(self, key: str, *, namespace: str = "") -> bytes | None:
+        """Returns the value of a deduplication key; None unless the key is completed and has not expired.
+
+        The read is linearizable, and shares a Raft commit with concurrent claims. It needs the role worker or editor,
+        and cluster level 5. Raises InvalidField for the key of a step.
+        """
+        request = build(dedup_pb2.ClaimRequest, namespace=namespace or self.namespace, key=key, read_only=True)
+        response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)
+        self._index = max(self._index, response.index)
+        return response.result if response.completed else None
 
 
 @lru_cache(maxsize=4)

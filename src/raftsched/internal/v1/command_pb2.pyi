@@ -1006,7 +1006,7 @@ class ChangeKeys(_message.Message):
     def __init__(self, completions: _Optional[_Iterable[_Union[CompleteKey, _Mapping]]] = ..., claims: _Optional[_Iterable[_Union[ClaimKey, _Mapping]]] = ...) -> None: ...
 
 class ClaimKey(_message.Message):
-    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished", "step", "records_start")
+    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished", "step", "records_start", "read_only")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
@@ -1015,6 +1015,7 @@ class ClaimKey(_message.Message):
     KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     RECORDS_START_FIELD_NUMBER: _ClassVar[int]
+    READ_ONLY_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     execution: int
@@ -1023,21 +1024,32 @@ class ClaimKey(_message.Message):
     keep_while_unfinished: bool
     step: _child_pb2.StepCall
     records_start: bool
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ...) -> None: ...
+    read_only: bool
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ..., read_only: bool = ...) -> None: ...
 
 class CompleteKey(_message.Message):
-    __slots__ = ("namespace", "key", "token", "result", "step")
+    __slots__ = ("namespace", "key", "token", "result", "step", "put")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
+    PUT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
     result: bytes
     step: _child_pb2.StepCall
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ...) -> None: ...
+    put: KeyPut
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., result: _Optional[bytes] = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., put: _Optional[_Union[KeyPut, _Mapping]] = ...) -> None: ...
+
+class KeyPut(_message.Message):
+    __slots__ = ("keep_ms", "once")
+    KEEP_MS_FIELD_NUMBER: _ClassVar[int]
+    ONCE_FIELD_NUMBER: _ClassVar[int]
+    keep_ms: int
+    once: Once
+    def __init__(self, keep_ms: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ...) -> None: ...
 
 class PauseQueue(_message.Message):
     __slots__ = ("queue", "note")

@@ -9,21 +9,26 @@ execution may still run, also as a replay.
 A claim with `records_start` completes its key at once, so no later lease can take the key over. Such a *start record*
 does not expire until its execution has ended.
 
+A completion with `put` and a claim with `read_only` need no lease. A put replaces the key's result and expiry, but
+keeps its owner, so that the owner's completion still succeeds, and changes nothing.
+
 From level 5 on, the keys of steps go to the execution's journal instead (rules/children/steps.py).
 """
 
+import re
 from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
+from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
 from raftsched.state.rules.children import steps
 from raftsched.state.rules.dependencies.result_readers import has_open_replay
+from raftsched.state.rules.requests import request_ids
 from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
@@ -31,6 +36,8 @@ from raftsched.store.executions.replays import is_finished
 
 _LEASED_STATES = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()
+_NOT_COMPLETED = KeyClaimed(False, False, b"", 0, 0)
+_STEP_KEY = re.compile(rf"[0-9]+@[0-9]+{steps.SEPARATOR}")
 # The least time by which a key is extended for `keep_while_unfinished`, so that a long wait causes little work. It is
 # also the longest extension of a start record.
 _EXTENSION_MS = limits.DAY_MS
@@ -50,17 +57,17 @@ class _Changes:
         claims: Sequence[command_pb2.ClaimKey],
     ) -> None:
         self._context = context
-        self._tokens = _tokens(context, {claim.execution for claim in claims}) if claims else {}
+        claimants = {claim.execution for claim in claims if not claim.read_only}
+        self._tokens = _tokens(context, claimants) if claimants else {}
         self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
         self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
 
     def claim(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
+        if command.read_only:
+            return self._read(command, row_key)
         context, execution, token, keep_ms = self._context, command.execution, command.token, command.keep_ms
-        if not 1 <= len(command.key) <= limits.DEDUP_KEY_MAX_LENGTH:
-            raise InvalidField(f"must be 1–{limits.DEDUP_KEY_MAX_LENGTH} characters", field="key")
-        if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
-            raise InvalidField(f"must be {limits.DEDUP_KEEP_MIN_MS:,}–{limits.DEDUP_KEEP_MAX_MS:,} ms", field="keep")
+        _check_key_and_keep(command.key, keep_ms, "keep")
         if command.records_start and command.keep_while_unfinished:
             raise InvalidField("excludes keep_while_unfinished; set only one of them", field="records_start")
         if self._tokens.get(execution) != token:
@@ -87,6 +94,8 @@ class _Changes:
         result = command.result
         if len(result) > limits.SMALL_RESULT_MAX_BYTES:
             raise InvalidField(f"is larger than {limits.SMALL_RESULT_MAX_BYTES} bytes", field="result")
+        if command.HasField("put"):
+            return self._put(command, row_key)
         if steps.SEPARATOR in command.key and steps.complete(self._context, command):
             return _DONE
         found = self.changed.get(row_key) or self.stored.get(row_key)
@@ -100,9 +109,44 @@ class _Changes:
             )
         return _DONE
 
+    def _read(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
+        _refuse_step_key(command.key)
+        found = self.changed.get(row_key) or self.stored.get(row_key)
+        if found and found.completed and _is_in_force(self._context, found):
+            return KeyClaimed(False, True, found.result, found.token, found.expiry_ms)
+        return _NOT_COMPLETED
+
+    def _put(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
+        context, keep_ms, once = self._context, command.put.keep_ms, command.put.once
+        _check_key_and_keep(command.key, keep_ms, "put.keep")
+        _refuse_step_key(command.key)
+        request_ids.check(once)
+        if request_ids.was_applied(context.writer, once):
+            return _DONE
+        execution = token = 0
+        if (found := self.changed.get(row_key) or self.stored.get(row_key)) and _is_in_force(context, found):
+            if found.is_start:
+                raise InvalidField("records the start of an execution; use another key", field="key")
+            execution, token = found.execution, found.token
+        request_ids.remember(context, once)
+        self.changed[row_key] = DedupRow(context.now_ms + keep_ms, keep_ms, execution, token, True, command.result)
+        return _DONE
+
     def write_singly(self) -> None:
         for row_key, claim in self.changed.items():
             dedup_rows.write(self._context.writer, row_key, self.stored.get(row_key), claim)
+
+
+def _check_key_and_keep(key: str, keep_ms: int, keep_field: str) -> None:
+    if not 1 <= len(key) <= limits.DEDUP_KEY_MAX_LENGTH:
+        raise InvalidField(f"must be 1–{limits.DEDUP_KEY_MAX_LENGTH} characters", field="key")
+    if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
+        raise InvalidField(f"must be {limits.DEDUP_KEEP_MIN_MS:,}–{limits.DEDUP_KEEP_MAX_MS:,} ms", field=keep_field)
+
+
+def _refuse_step_key(key: str) -> None:
+    if _STEP_KEY.match(key):
+        raise InvalidField("names a step, which is stored in its execution's journal; use another key", field="key")
 
 
 @lru_cache(maxsize=4)
@@ -113,8 +157,8 @@ def _granted(token: int, expiry_ms: int) -> KeyClaimed:
 def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) -> KeysChanged:
     """Applies many CompleteKey and ClaimKey requests, reading all their leases and rows at once.
 
-    The effect is that of the single commands. A duplicate of the command is harmless: an ended lease stays ended, and a
-    completed key never changes.
+    The effect is that of the single commands. A duplicate of the command is harmless: an ended lease stays ended, only
+    a put changes a completed key, and each put is applied once.
     """
     if len(command.completions) + len(command.claims) > limits.DEDUP_BULK_MAX_REQUESTS:
         raise InvalidField(
@@ -126,7 +170,7 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
     for completion, row_key in zip(completions, changes.row_keys, strict=False):
         try:
             results.append(changes.complete(completion, row_key))
-        except (InvalidField, KeyNotOwned) as error:
+        except (InvalidField, KeyNotOwned, IdempotencyConflict) as error:
             results.append(Rejected(error))
     for claim, row_key in zip(claims, changes.row_keys[len(completions) :], strict=True):
         try:
@@ -146,7 +190,7 @@ def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> Key
 
 
 def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
-    """Completes a key and stores its result. Raises InvalidField or KeyNotOwned.
+    """Completes a key and stores its result. Raises InvalidField, KeyNotOwned or IdempotencyConflict.
 
     This succeeds even after the lease has ended, provided that no other attempt has claimed the key since: the work was
     then still done only once.

@@ -128,6 +128,8 @@ def _decode(level: int, data: bytes) -> Command:
     for claim in (command.claim_key, *command.change_keys.claims) if level < levels.START_RECORDS else ():
         if claim.records_start:
             claim.records_start = False
+    if level < levels.KEY_PUTS_AND_READS:
+        _clear_puts_and_reads(command)
     for ticks in (command.extend_ticks, command.replace_ticks) if level < levels.REUSED_IDS else ():
         if ticks.HasField("definition"):
             ticks.ClearField("definition")
@@ -153,6 +155,15 @@ def _decode(level: int, data: bytes) -> Command:
         ):
             _clear_later_fields(level, create)
     return command
+
+
+def _clear_puts_and_reads(command: Command) -> None:
+    for claim in (command.claim_key, *command.change_keys.claims):
+        if claim.read_only:
+            claim.read_only = False
+    for completion in (command.complete_key, *command.change_keys.completions):
+        if completion.HasField("put"):
+            completion.ClearField("put")
 
 
 def _clear_later_fields(level: int, create: CreateJobs) -> None:

@@ -45,6 +45,7 @@ class DedupRow(NamedTuple):
     asked for the key to be kept. `occurrence` is set only for `keep_while_unfinished`: it is the execution's (job u64,
     scheduled_for_ms u64), by which its replays are found after retention has removed the execution itself.
     `is_start` is set for `records_start`. Such a key is always completed, and its `keep_ms` grows with each extension.
+    A key that was put without ever being claimed has the `execution` and `token` 0.
     """
 
     expiry_ms: int

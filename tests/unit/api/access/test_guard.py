@@ -26,7 +26,7 @@ from raftsched.client import (
 from raftsched.model import errors, levels
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
-from raftsched.v1 import cluster_pb2, job_pb2
+from raftsched.v1 import cluster_pb2, dedup_pb2, dedup_pb2_grpc, job_pb2
 from tests.unit.api.access.support import Teams, bearer, watching
 from tests.unit.api.http.support import NIGHTLY, read_response, serving_http
 from tests.unit.api.support import Api, another_node, refused, running_api
@@ -155,6 +155,22 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "SpawnChildren",
         "WhoAmI",
     )
+
+
+async def test_an_editor_puts_keys_in_its_namespace_and_a_worker_only_reads_them(teams: Teams) -> None:
+    await (await teams.client(Role.EDITOR)).put_keys({"k": b"shop"})
+    worker = await teams.using(token := await teams.token(Role.WORKER))
+    with pytest.raises(PermissionDenied, match="needs the role editor"):
+        await worker.put_keys({"k": b"worker"})
+    put = dedup_pb2.CompleteRequest(key="k", put=dedup_pb2.KeyPut())
+    async with refused() as error:
+        await dedup_pb2_grpc.DedupServiceStub(teams.api.channel).Complete(put, metadata=bearer(token))
+    assert error.reason == "PERMISSION_DENIED"
+    of_bank = await teams.using(await teams.token(Role.EDITOR, "bank"), "shop")
+    for call in (of_bank.put_keys({"k": b"bank"}), of_bank.get_key("k")):
+        with pytest.raises(PermissionDenied):
+            await call
+    assert (await worker.get_key("k"), await of_bank.get_key("k", namespace="bank")) == (b"shop", None)
 
 
 async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(

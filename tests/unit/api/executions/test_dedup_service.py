@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.executions.dedup_service import DedupService
-from raftsched.client import Client, InvalidField, KeyClaim, KeyNotOwned, LeaseOver, NodeTooOld
+from raftsched.client import Client, DisksNearlyFull, InvalidField, KeyClaim, KeyNotOwned, LeaseOver, NodeTooOld
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
 from tests.unit.api.support import START_MS, Api, refused, running_api
 
@@ -61,6 +61,7 @@ async def test_only_the_owner_of_a_key_can_complete_it(stub: Any) -> None:
         ({"namespace": "No Such"}, "namespace"),
         ({"execution_id": 0}, "execution_id"),
         ({"token": 0}, "token"),
+        ({"read_only": True}, "token"),
         ({"keep": Duration(seconds=0)}, "keep"),
         ({"keep": Duration(seconds=366 * 86_400)}, "keep"),
     ],
@@ -76,6 +77,9 @@ async def test_an_invalid_completion_is_refused(stub: Any) -> None:
     for fields, field in (
         ({"key": "", "token": 1}, "key"),
         ({"key": "k"}, "token"),
+        ({"key": "k", "token": 1, "put": dedup_pb2.KeyPut()}, "token"),
+        ({"key": "k", "put": {"keep": Duration(seconds=366 * 86_400)}}, "put.keep"),
+        ({"key": "k", "put": {"request_id": ""}}, "put.request_id"),
         ({"key": "k", "token": 1, "result": bytes(64 * 1024 + 1)}, "result"),
     ):
         async with refused() as error:
@@ -140,3 +144,62 @@ async def test_a_start_record_is_refused_by_name_below_level_5(tmp_path: Path) -
             for error in await asyncio.gather(*claims, return_exceptions=True):
                 assert isinstance(error, NodeTooOld)
                 assert error.field == "records_start"
+
+
+@pytest.mark.parametrize(("count", "size"), [(0, 0), (600, 0), (20, 64 * 1024)], ids=["none", "many", "large"])
+async def test_any_number_of_keys_can_be_put(sdk: Client, count: int, size: int) -> None:
+    values = {f"revoked/{number}": b"%d" % number if not size else bytes(size) for number in range(count)}
+    await sdk.put_keys(values, keep=365 * 86_400)
+    assert await asyncio.gather(*map(sdk.get_key, [*values, "other"])) == [*values.values(), None]
+
+
+async def test_a_bad_put_names_its_key(sdk: Client) -> None:
+    bad: list[Any] = [{"a": b"", "bad\n": b""}, {"bad": "text"}, {"bad": bytes(70_000)}, ["bad"]]
+    for values in bad:
+        with pytest.raises(InvalidField, match="bad"):
+            await sdk.put_keys(values)
+
+
+async def test_reads_share_a_log_entry_with_concurrent_claims_and_log_nothing(
+    api: Api, sdk: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    execution, token, _ = await run_one(api)
+    await sdk.put_keys({"revoked/3": b""})
+    before = api.core.machine.applied_index
+
+    async def begin(number: int) -> tuple[bool, bytes | None]:
+        start = sdk.claim_key(str(number), execution_id=execution, token=token, records_start=True)
+        claim, value = await asyncio.gather(start, sdk.get_key(f"revoked/{number}"))
+        return claim.claimed, value
+
+    with caplog.at_level("INFO"):
+        assert await asyncio.gather(*map(begin, range(5))) == [(True, b"" if n == 3 else None) for n in range(5)]
+        assert api.core.machine.applied_index == before + 1
+        assert await sdk.get_key("missing") is None
+    assert not caplog.records
+
+
+async def test_only_new_puts_are_refused_while_the_disks_are_nearly_full(api: Api, sdk: Client, stub: Any) -> None:
+    execution, token, _ = await run_one(api)
+    accepted = dedup_pb2.CompleteRequest(key="a", result=b"v", put={"request_id": "r"})
+    await stub.Complete(accepted)
+    api.core.takes_work = False
+    await stub.Complete(accepted)
+    with pytest.raises(DisksNearlyFull):
+        await sdk.put_keys({"b": b""})
+    await sdk.claim_key("c", execution_id=execution, token=token)
+    await sdk.complete_key("c", token=token)
+    assert [await sdk.get_key(key) for key in "abc"] == [b"v", None, b""]
+
+
+async def test_puts_and_reads_are_refused_by_name_below_level_5(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=4) as api, Client([api.address]) as client:
+        execution, token, _ = await run_one(api)
+        claim, *errors = await asyncio.gather(
+            client.claim_key("k", execution_id=execution, token=token),
+            client.get_key("k"),
+            client.put_keys({"k": b""}),
+            return_exceptions=True,
+        )
+        assert isinstance(claim, KeyClaim)
+        assert [error.field for error in errors if isinstance(error, NodeTooOld)] == ["read_only", "put"]

@@ -10,7 +10,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
+from raftsched.model.errors import IdempotencyConflict, InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.store import keys
@@ -27,6 +27,24 @@ def claim(node: Node, token: int, execution: int = 1, key: str = "k", **settings
 
 def complete(node: Node, token: int, key: str = "k", result: bytes = b"") -> None:
     node.want(Done, command_pb2.CompleteKey(namespace="default", key=key, token=token, result=result))
+
+
+def put_of(
+    key: str, value: bytes, request_id: str = "", *, keep_ms: int = 1_000, namespace: str = "default"
+) -> command_pb2.CompleteKey:
+    once = command_pb2.Once(about=key, key=request_id or f"of {value!r}", fingerprint=value.ljust(16))
+    return command_pb2.CompleteKey(namespace=namespace, key=key, result=value, put={"keep_ms": keep_ms, "once": once})
+
+
+def read_of(key: str, namespace: str = "default") -> command_pb2.ClaimKey:
+    return command_pb2.ClaimKey(namespace=namespace, key=key, read_only=True)
+
+
+def read(node: Node, key: str = "k", namespace: str = "default") -> bytes | None:
+    before = node.table("dedup")
+    found = node.want(KeyClaimed, read_of(key, namespace))
+    assert (found.claimed, node.table("dedup")) == (False, before)
+    return found.result if found.completed else None
 
 
 def leased_again(node: Node, session: int) -> int:
@@ -179,8 +197,10 @@ def comparable(result: Result) -> object:
     return (result.error.reason, result.error.field) if isinstance(result, Rejected) else result
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path: Path, seed: int) -> None:
+@pytest.mark.parametrize(("seed", "has_puts"), [(0, False), (1, False), (2, False), (3, True)])
+def test_keys_changed_together_end_as_if_changed_one_by_one(
+    node: Node, tmp_path: Path, seed: int, has_puts: bool
+) -> None:
     rng = random.Random(seed)
     session = node.open_session()
     runs = [
@@ -197,6 +217,9 @@ def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path
                 command.completions.add(**named, result=b"%d" % execution)
             else:
                 command.claims.add(**named, execution=execution, keep_ms=1_000)
+        for _ in range(4 * has_puts):
+            command.completions.append(put_of("k" * rng.randrange(4), b"p", str(rng.randrange(9)), namespace="a"))
+            command.claims.insert(rng.randrange(9), read_of("k" * rng.randrange(8), rng.choice("ab")))
         results = node.want(KeysChanged, command).results
         assert [*map(comparable, results)] == [*map(comparable, singly.batch(*command.completions, *command.claims))]
         assert node.table("dedup") == singly.table("dedup")
@@ -334,3 +357,63 @@ def test_level_4_takes_a_start_record_for_a_plain_claim(tmp_path: Path) -> None:
         assert node.want(KeyClaimed, start).claimed
         assert node.want(KeysChanged, command_pb2.ChangeKeys(claims=[start, start])).results == 2 * [node.do(start)]
         assert node.want(KeyClaimed, start).claimed
+
+
+def test_a_put_key_is_done_until_it_expires_and_a_later_put_replaces_it(node: Node) -> None:
+    token = node.run(node.open_session()).token
+    assert read(node) is None
+    node.want(Done, put_of("k", b"first", keep_ms=DAY_MS))
+    assert claim(node, token) == KeyClaimed(False, True, b"first", 0, START_MS + DAY_MS)
+    node.want(Done, put_of("k", b""))
+    node.advance(999)
+    assert (read(node), read(node, namespace="other")) == (b"", None)
+    node.advance(1)
+    assert read(node) is None
+    node.advance(1)
+    node.reclaim_all()
+    assert node.table("dedup") == []
+
+
+def test_the_late_copy_of_a_put_does_not_undo_a_later_put(node: Node) -> None:
+    for value in (b"first", b"second", b"first"):
+        node.want(Done, put_of("k", value))
+    assert read(node) == b"second"
+    node.want(Done, put_of("k", b"third", "r"))
+    (result,) = node.want(KeysChanged, command_pb2.ChangeKeys(completions=[put_of("k", b"fourth", "r")])).results
+    assert comparable(result) == (IdempotencyConflict.reason, "request_id")
+
+
+def test_a_put_wins_over_an_open_claim_whose_completion_then_changes_nothing(node: Node) -> None:
+    token = node.run(node.open_session()).token
+    claim(node, token)
+    assert read(node) is None
+    node.want(Done, put_of("k", b"unwanted"))
+    complete(node, token, result=b"done anyway")
+    assert read(node) == b"unwanted"
+
+
+def test_a_read_finds_a_key_that_is_kept_beyond_its_expiry(node: Node) -> None:
+    token = node.run(node.open_session()).token
+    claim(node, token, keep_ms=1_000, keep_while_unfinished=True)
+    complete(node, token, result=b"r")
+    node.advance(2_000)
+    assert read(node) == b"r"
+
+
+def test_odd_puts_and_reads_are_refused(node: Node) -> None:
+    claim_start(node, node.run(node.open_session()).token)
+    step = f"1@{START_MS}/step/charge"
+    for command in (put_of(step, b""), read_of(step), put_of("1/start/", b""), put_of("", b"")):
+        assert node.refused(InvalidField, command).field == "key"
+    for keep_ms in (0, limits.YEAR_MS + 1):
+        assert node.refused(InvalidField, put_of("k", b"", keep_ms=keep_ms)).field == "put.keep"
+    node.want(Done, put_of("orders/step/7", b""))
+
+
+def test_level_4_knows_neither_puts_nor_reads(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_4)
+    with closing(node.machine):
+        put, asked = put_of("k", b""), read_of("k")
+        together = node.want(KeysChanged, command_pb2.ChangeKeys(completions=[put], claims=[asked])).results
+        for results in (together, node.batch(put, asked)):
+            assert [*map(comparable, results)] == [(KeyNotOwned.reason, ""), (InvalidField.reason, "keep")]

@@ -350,6 +350,13 @@ class AnyCommand(AnyOrder):
         both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
         self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
 
+    @rule(key=st.sampled_from(["x", "y"]), request_id=st.sampled_from("abc"), is_batch=st.booleans())
+    def put_and_read_key(self, key: str, request_id: str, is_batch: bool) -> None:
+        once = command_pb2.Once(about=key, key=request_id, fingerprint=bytes(16))
+        put = command_pb2.CompleteKey(namespace="default", key=key, result=b"p", put={"keep_ms": 5_000, "once": once})
+        read = command_pb2.ClaimKey(namespace="default", key=key, read_only=True)
+        self.node.batch(*([command_pb2.ChangeKeys(completions=[put], claims=[read])] if is_batch else [put, read]))
+
     # --- background loops ---
 
     @rule(limit=st.sampled_from([1, 5, 30, 1_000]))

@@ -5,6 +5,7 @@ workers except a spawn, and retries of commands that were already applied.
 """
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families
@@ -27,6 +28,8 @@ def adds_work(command: command_pb2.Command) -> bool:
         # A large spawn arrives in pages. Its last page adds work even if it is empty, because it turns the earlier
         # pages into jobs.
         return command.spawn_children.HasField("create") or command.spawn_children.offset > 0
+    if command.HasField("change_keys"):
+        return any(one.HasField("put") for one in command.change_keys.completions)
     return command.WhichOneof("op") in _ADD
 
 
@@ -39,6 +42,9 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
     if command.HasField("spawn_children"):
         family = families.of_execution(view, command.spawn_children.execution)
         return bool(family and families.spawn_of_key(view, family.id, command.spawn_children.key))
+    if command.HasField("change_keys"):
+        completions = command.change_keys.completions
+        return all(request_ids.is_taken(view, one.put.once) for one in completions if one.HasField("put"))
     if command.HasField("create_jobs"):
         create = command.create_jobs
         key = keys.idempotency(create.key_namespace, create.key)
