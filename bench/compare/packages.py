@@ -101,6 +101,17 @@ def python_packages(peer: str, wanted: Sequence[str]) -> Path:
     return directory / "bin"
 
 
+def python_source(name: str, version: str) -> Path:
+    """Downloads and unpacks the sdist of a PyPI package. Returns its top directory. Raises CannotInstall."""
+    directory, wanted = cache_directory() / f"sdist-{name}-{version}", [f"{name}=={version}"]
+    if _prepare_install(directory, wanted):
+        run_tool([sys.executable, "-m", "pip", "download", "--no-deps", f"--no-binary={name}", *wanted], directory)
+        (archive,) = directory.glob("*.tar.gz")
+        run_tool(["tar", "--extract", "--no-same-owner", "--strip-components=1", f"--file={archive}"], directory)
+        _record_installed(directory, wanted)
+    return directory
+
+
 def go_module(peer: str, wanted: Sequence[str]) -> Path:
     """Returns the directory of a Go module that requires packages, given as path@version. Raises CannotInstall."""
     directory = cache_directory() / f"go-{peer}"

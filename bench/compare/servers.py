@@ -147,7 +147,7 @@ class Postgresql:
 class Redis:
     """A Redis server. The constructor starts it and waits until it accepts commands.
 
-    Raises CannotInstall, or AssertionError if it does not start.
+    `options` override `settings`. Raises CannotInstall, or AssertionError if it does not start.
     """
 
     settings: Mapping[str, str] = REDIS_SETTINGS
@@ -165,10 +165,10 @@ class Redis:
             "127.0.0.1",
             "--dir",
             str(directory),
-            *options,
         ]
         for name, value in REDIS_SETTINGS.items():
             command += [f"--{name}", value]
+        command += options
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
                 command,

@@ -1,0 +1,65 @@
+"""Describes the outcomes of tests, and compares those of the two brokers."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
+
+# The file to which plugin.py appends the outcomes.
+OUTCOMES_VARIABLE = "RAFTSCHED_TEST_OUTCOMES"
+BROKERS = ("redis", "raftsched")
+
+
+class Outcome(StrEnum):
+    PASSED = "passed"
+    FAILED = "failed"
+    TIMED_OUT = "timed out"
+    CRASHED = "crashed"
+    SKIPPED = "skipped"
+    XFAILED = "xfailed"
+
+
+FAULTS = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.CRASHED)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The outcome of a test's last try, the number of its tries, and pytest's output for that try."""
+
+    outcome: Outcome
+    tries: int
+    log: Path
+
+
+# The results by broker, and then by pytest's id of the test.
+Results = Mapping[str, Mapping[str, Result]]
+
+
+def differences(results: Results) -> list[str]:
+    """Returns the tests that pass on Redis but not on raftsched. If only one broker ran, returns its faults."""
+    if len(results) == 1:
+        (tests,) = results.values()
+        return sorted(test for test, result in tests.items() if result.outcome in FAULTS)
+    redis, raftsched = (
+        {test for test, result in results[broker].items() if result.outcome is Outcome.PASSED} for broker in BROKERS
+    )
+    return sorted(redis - raftsched)
+
+
+def report(results: Results) -> Iterator[str]:
+    """Yields the lines of the final report."""
+    yield f"{'':10}" + "".join(f"{outcome:>11}" for outcome in Outcome)
+    for broker, tests in results.items():
+        counts = Counter(result.outcome for result in tests.values())
+        yield f"{broker:10}" + "".join(f"{counts[outcome]:>11}" for outcome in Outcome)
+    for broker, tests in results.items():
+        for test, result in sorted(tests.items()):
+            if result.outcome in FAULTS:
+                yield f"\n{result.outcome} on {broker}: {test}\n  {result.log}"
+            elif result.tries > 1:
+                yield f"\n{result.outcome} on {broker} at try {result.tries}: {test}"
+    if len(results) > 1:
+        different = differences(results)
+        yield f"\nTests that pass on Redis but not on raftsched: {len(different)}"
+        yield from (f"  {test} ({results['raftsched'][test].outcome})" for test in different)
