@@ -316,8 +316,8 @@ class WorkerStream:
 
     async def _set_queues(self, session: int, queues: Sequence[str]) -> None:
         """Stores the queues of a later Hello, if they have changed. Below level 5, a session keeps its first queues."""
-        row = self._core.machine.sessions.get(session)
-        if row is None or set(row.queues) == set(queues) or not self._reports.allows_queue_changes:
+        row = self._core.machine.sessions.get(session) if self._reports.allows_queue_changes else None
+        if row is None or set(row.queues) == set(queues):
             return
         change = command_pb2.SetSessionQueues(session=session, queues=queues)
         async with self._hub.admission:
