@@ -145,6 +145,9 @@ class Node:
         # The number of consecutive attempts that timed out, up to _MAX_TIMEOUTS.
         self.timeouts = 0
 
+    def responded(self) -> None:
+        self.timeouts, self.cooldown_until_s = 0, 0.0
+
     def failed(self, *, timed_out: bool) -> None:
         self.timeouts = min(self.timeouts + 1, _MAX_TIMEOUTS) if timed_out else 0
         self.cooldown_until_s = blocking.now_s() + min(_COOLDOWN_S * 2**self.timeouts, _MAX_COOLDOWN_S)
@@ -295,12 +298,15 @@ class NodePool(ABC):
         """
         self.enter_loop()
         node = self._choose(is_sticky)
+        timeout_s = wait_s + max(_FIRST_ATTEMPT_S, 2 * self._response_time_s)
         try:
-            return await self._attempt(node, method, request, wait_s + max(_FIRST_ATTEMPT_S, 2 * self._response_time_s))
+            response = await self._attempt(node, method, request, timeout_s)
         except RaftschedError as error:
             if error.retryable and error.status_code != code_pb2.RESOURCE_EXHAUSTED:
                 node.failed(timed_out=error.status_code == code_pb2.DEADLINE_EXCEEDED)
             raise
+        node.responded()
+        return response
 
     def leave_sticky_node(self) -> None:
         """Makes the next call with `is_sticky` prefer another node."""
@@ -322,8 +328,7 @@ class NodePool(ABC):
         now_s = blocking.now_s()
         if mutates:
             self._written_s = now_s
-        node.timeouts = 0
-        node.cooldown_until_s = 0.0
+        node.responded()
         self._response_time_s = max(now_s - sent_s, self._response_time_s / 2)
         self._has_warned = False
 

@@ -31,7 +31,7 @@ from raftsched.v1.broadcast_pb2 import PublishBroadcastsRequest, ReceiveBroadcas
 from raftsched.v1.broadcast_pb2_grpc import BroadcastServiceStub
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.http.support import serving_http
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api, another_node, running_api
 from tests.unit.client.programs import program
 from tests.waiting import DEADLINE_S, eventually
 
@@ -164,6 +164,18 @@ async def test_a_client_stays_with_one_node_until_that_has_a_fault(tmp_path: Pat
         async with Client([spare.address]) as publisher:
             await publisher.publish_broadcasts([PING])
         assert (await client.receive_broadcasts(["control"], cursor, wait=DEADLINE_S)).messages == (PING,)
+
+
+async def test_a_reader_stays_with_a_node_that_has_recovered(api: Api) -> None:
+    async with another_node(api.core) as other, Client([api.address, other.address]) as client:
+        cursor = await cursor_of(client)
+        for node in client._pool._nodes:
+            node.cooldown_until_s = 1e-9
+        used = set()
+        for _ in range(3):
+            await client.receive_broadcasts(["control"], cursor, wait=0.05)
+            used.add(client._pool._sticky)
+        assert len(used) == 1
 
 
 async def test_a_token_that_is_revoked_during_a_poll_gets_no_message(tmp_path: Path) -> None:
