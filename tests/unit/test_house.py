@@ -23,7 +23,21 @@ PACKAGE = ROOT / "src" / "raftsched"
 GENERATED = (PACKAGE / "v1", PACKAGE / "internal", PACKAGE / "client" / "enums")
 
 # From the top; a layer imports only those after it.
-LAYERS = ("django", "outbox", "testing", "cli", "api", "node", "dispatch", "raft", "state", "store", "inputs", "model")
+LAYERS = (
+    "celery",
+    "django",
+    "outbox",
+    "testing",
+    "cli",
+    "api",
+    "node",
+    "dispatch",
+    "raft",
+    "state",
+    "store",
+    "inputs",
+    "model",
+)
 # Every layer may import these.
 SHARED = {"v1", "access_tokens", "descriptors", "installation", "masking", "pki", "process_one", "saved_text", "system"}
 PURE_LAYERS = ("state", "inputs", "model")

@@ -134,9 +134,9 @@ def _report_of(error: BaseException) -> Report:
     return Report(text, permanent, class_names(underlying(error)))
 
 
-def class_names(error: BaseException) -> tuple[str, ...]:
+def class_names(error: BaseException | type[BaseException]) -> tuple[str, ...]:
     """Returns the names of the error's class and its bases, as "module.Class", or "ValueError" for a built-in."""
-    kind: type = type(error)
+    kind: type = error if isinstance(error, type) else type(error)
     # Bypass the cache for a custom metaclass, which may make its classes unhashable.
     return _class_names(kind) if type(kind) is type else _class_names.__wrapped__(kind)
 

@@ -1,0 +1,45 @@
+"""Makes a cluster the broker of an unchanged Celery application; see docs/from-celery.md.
+
+    broker_url = "raftsched://a:7100/b:7100/c:7100"
+    broker_transport = "raftsched.celery:Transport"
+
+A task's message is a job, whose handler is the task's name. Remote control and events are broadcasts, which stay out of
+the Raft log. Retries, chains and chords remain Celery's own, with the application's result backend.
+
+| Runs in         | File              | Job                                                                  |
+|-----------------|-------------------|----------------------------------------------------------------------|
+| every process   | `transport.py`    | kombu's interface: routing, and consumers                            |
+|                 | `broker.py`       | the calls to the cluster                                             |
+|                 | `options.py`      | the URL, the transport options, and the names of queues and handlers |
+|                 | `messages.py`     | a message as a payload                                               |
+|                 | `broadcasts.py`   | listening for control commands, their replies and events             |
+|                 | `revokes.py`      | the stored form of a revoke                                          |
+|                 | `refusals.py`     | the releases and settings that are refused                           |
+|                 | `internals.py`    | all use of Celery's undocumented parts                               |
+| `celery worker` | `bootstep.py`     | joining the worker's start, event loop and shutdown                  |
+|                 | `intake.py`       | the way of a job from its lease to the pool, and its outcome         |
+|                 | `lookahead.py`    | how many tasks to claim before a slot is free                        |
+|                 | `helper.py`       | starting the helper process; `protocol.py` has what the two say      |
+| the helper      | `helper_process/` | the session, the leases, and the relay of broadcasts                 |
+
+The *helper process* is a child of the Celery worker that runs an ordinary `Worker`. Celery's own process cannot: it
+forks at any time, which gRPC does not survive, and its solo and gevent pools would block the heartbeats.
+"""
+
+from typing import TYPE_CHECKING, Any
+
+from raftsched.installation import needing_extra
+
+if TYPE_CHECKING:
+    from raftsched.celery.transport import Transport
+
+__all__ = ["Transport"]
+
+
+def __getattr__(name: str) -> Any:
+    """The import is lazy, so that the helper process starts without Celery."""
+    if name != "Transport":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    with needing_extra("The Celery transport", "celery"):
+        from raftsched.celery.transport import Transport
+    return Transport

@@ -1,0 +1,462 @@
+"""Takes a job from its lease to Celery's pool, and reports how it has ended. It runs in the worker's main process.
+
+    leased ─▶ RECEIVED ─▶ WAITING ─▶ CLAIMING ─▶ CLAIMED ─▶ RUNNING ─▶ ended
+
+* RECEIVED: Celery has the message. It keeps it here for a rate limit, or if its clock has not reached the `eta` yet.
+* WAITING: Celery wants to run the task, but the pool will have no slot for it soon.
+* CLAIMING: the cluster is recording that the task begins (`Context.claim_start`).
+* CLAIMED: it has. If an earlier lease had claimed the task, it runs again only with `acks_late`.
+* RUNNING: the pool has the task.
+
+The lease lasts until the task has ended, whatever `acks_late` says. The worker leases little more than its pool can
+start, so a slow task holds up no others. A message that Celery does not pass to the pool, such as one for a custom
+consumer, ends when it is acknowledged or rejected.
+"""
+
+import logging
+import select
+import socket
+import time
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from functools import partial
+from typing import Any
+
+from celery import signals
+from celery.exceptions import NotRegistered, Reject, WorkerShutdown
+from celery.platforms import EX_FAILURE
+
+from raftsched.celery import helper, internals, messages, revokes
+from raftsched.celery.helper import Helper
+from raftsched.celery.internals import Request, Watch, WorkerConsumer
+from raftsched.celery.lookahead import Lookahead
+from raftsched.celery.messages import Message
+from raftsched.celery.protocol import Call, End, Lease, Outcome
+
+logger = logging.getLogger(__name__)
+
+# A task that finds no slot for this long goes back to the cluster, for another worker.
+_LONGEST_WAIT_S = 0.5
+# The most messages in the stage RECEIVED, if `worker_prefetch_multiplier` is 0.
+_MAX_RECEIVED = 10_000
+_MAX_REMEMBERED = 10_000
+# A helper that dies sooner than this after its start would do so again, so the worker ends.
+_SHORTEST_HELPER_LIFE_S = 2.0
+_RETURNED = Outcome(End.RETURNED)
+
+
+class Stage(Enum):
+    RECEIVED = auto()
+    WAITING = auto()
+    CLAIMING = auto()
+    CLAIMED = auto()
+    RUNNING = auto()
+
+
+@dataclass(slots=True, eq=False)
+class Delivery:
+    """One job in this worker."""
+
+    # The latest lease, and whether it is still valid. A claimed task goes on without one, as it would on other brokers.
+    lease: Lease
+    message: Message
+    is_last_attempt: bool
+    is_leased: bool = True
+    stage: Stage = Stage.RECEIVED
+    # When it has reached its stage, by the monotonic clock.
+    since_s: float = field(default_factory=time.monotonic)
+    # Both are set from the stage WAITING on.
+    request: Request = None
+    watch: Watch | None = None
+    # The first outcome counts. Any thread may set it, and `reported_under` is the lease that it was sent for.
+    outcome: Outcome | None = None
+    reported_under: Lease | None = None
+
+    @property
+    def identity(self) -> tuple[int, str]:
+        """The execution's id is not enough, because a cluster that was restored from a backup uses it again."""
+        return self.lease[0], str(self.message["headers"].get("id"))
+
+
+class Intake:
+    """The deliveries of one Celery worker.
+
+    Only the worker's main loop changes them. Celery's timer and pool may run on other threads, which `_post` their
+    work. The exception is `_end`, which reports at once, because the main loop no longer runs during a shutdown.
+
+    Invariant: no task is passed to the pool unless its claim is on a majority's disks, and a slot is free.
+    """
+
+    def __init__(self, consumer: WorkerConsumer) -> None:
+        self._consumer = consumer
+        self._to_pool = internals.intercept_requests(consumer, partial(self._post, self._on_request))
+        internals.watch_decode_errors(consumer, self._on_refused)
+        # The connection's transport, between `attach` and `detach`. The helper lives until `close`.
+        self._transport: Any = None
+        self._broker: Any = None
+        self._helper: Helper | None = None
+        self._helper_started_s = 0.0
+        self._hub: Any = None
+        # Every delivery is in each of these: by its delivery tag, which is its first lease; by its execution's id; and
+        # in the order in which it has reached its stage.
+        self._by_tag: dict[object, Delivery] = {}
+        self._by_execution: dict[int, Delivery] = {}
+        self._stages: dict[Stage, dict[Delivery, None]] = {stage: {} for stage in Stage}
+        self._unleased = 0
+        # The latest final outcomes, by identity. If a session is lost before the cluster has confirmed one, the job may
+        # come back to this worker.
+        self._remembered: OrderedDict[tuple[int, str], Outcome] = OrderedDict()
+        self._lookahead = Lookahead()
+        # Work for the main loop, and the sockets that wake it.
+        self._posted: deque[Callable[[], None]] = deque()
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._is_woken = False
+        # The calls to the helper that the current turn of the main loop has made, and the latest `serve` and `listen`.
+        self._calls: list[Call] = []
+        self._served: Call = ()
+        self._topics: tuple[str, ...] = ()
+        # Celery's names of the queues, by the cluster's. Only those with a consumer.
+        self._queues: dict[str, str] = {}
+        self._receivers = (
+            (signals.task_revoked, self._on_revoked),
+            (signals.task_unknown, self._on_unknown),
+            (signals.task_rejected, self._on_refused),
+        )
+        for signal, receiver in self._receivers:
+            signal.connect(receiver, weak=False, dispatch_uid=id(self))
+
+    # --- the worker's life ---
+
+    def attach(self, transport: Any) -> None:
+        """Begins to serve the consumers of a new connection."""
+        self._transport, self._broker, transport.feed = transport, transport.broker, self
+        if self._helper is None:
+            self._start_helper()
+        # At a reconnect, Celery drops the requests that its pool has not accepted yet.
+        self._return(one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request))
+        self._topics = ()
+        self.consumers_changed()
+
+    def register(self, hub: Any) -> None:
+        """Joins Celery's event loop. A worker without one calls `drain` instead."""
+        assert self._helper is not None
+        self._hub = hub
+        hub.add_reader(self._helper.fileno(), self._on_readable)
+        hub.add_reader(self._wake_reader.fileno(), self._on_woken)
+
+    def detach(self) -> None:
+        """Stops leasing, and returns every job that is not running."""
+        if self._transport is None:
+            return
+        self._transport.feed = self._transport = None
+        self._queues = {}
+        self._run_posted()
+        self._return(one for one in self._by_tag.values() if one.stage is not Stage.RUNNING)
+        self._advance()
+
+    def close(self) -> None:
+        self.detach()
+        for signal, _ in self._receivers:
+            signal.disconnect(dispatch_uid=id(self))
+        if self._helper is not None:
+            self._run_posted()
+            self._advance()
+            self._stop_helper()
+        if self._hub is not None:
+            self._hub.remove(self._wake_reader.fileno())
+        self._is_woken = True
+        self._wake_reader.close()
+        self._wake_writer.close()
+
+    def _start_helper(self) -> None:
+        self._helper = self._broker.helper = Helper(self._broker.options, self._consumer.hostname)
+        self._helper_started_s, self._served, self._topics = time.monotonic(), (), ()
+
+    def _stop_helper(self) -> int:
+        assert self._helper is not None
+        if self._hub is not None:
+            self._hub.remove(self._helper.fileno())
+        status, self._helper = self._helper.close(), None
+        return status
+
+    def _replace_helper(self) -> None:
+        status = self._stop_helper()
+        if time.monotonic() - self._helper_started_s < _SHORTEST_HELPER_LIFE_S:
+            self._on_failed(f"its helper process has ended with the status {status}")
+        logger.error("the helper process has ended with the status %d: starting another", status)
+        for delivery in list(self._by_tag.values()):
+            self._on_lost(delivery.lease)
+        self._start_helper()
+        if self._hub is not None:
+            self.register(self._hub)
+        self.consumers_changed()
+
+    # --- the transport's Feed ---
+
+    def consumers_changed(self) -> None:
+        transport = self._transport
+        self._queues = {self._broker.options.queue(name): name for name in transport.job_queues}
+        if self._topics != transport.listener.topics:
+            self._topics = transport.listener.topics
+            self._calls.append(("listen", self._topics, transport.listener.cursor))
+        self._wake()
+
+    def acknowledged(self, delivery_tag: object) -> None:
+        self._post_settlement(delivery_tag, Outcome(End.SUCCEEDED))
+
+    def rejected(self, delivery_tag: object, *, requeue: bool) -> None:
+        refusal = internals.failure(End.DEAD_LETTER, Reject("the consumer has rejected the message"))
+        self._post_settlement(delivery_tag, _RETURNED if requeue else refusal)
+
+    def _post_settlement(self, delivery_tag: object, outcome: Outcome) -> None:
+        """It waits for the main loop, because Celery acknowledges a revoked task before it says that it is revoked."""
+        if (delivery := self._by_tag.get(delivery_tag)) is not None and delivery.stage is Stage.RECEIVED:
+            self._post(self._end, delivery, outcome)
+
+    def drain(self, timeout_s: float | None) -> None:
+        assert self._helper is not None
+        readable, _, _ = select.select([self._helper, self._wake_reader], [], [], timeout_s)
+        if not readable:
+            raise TimeoutError
+        if self._wake_reader in readable:
+            self._on_woken()
+        if self._helper in readable:
+            self._on_readable()
+
+    # --- the main loop ---
+
+    def _post(self, work: Callable[..., None], *args: object) -> None:
+        self._posted.append(partial(work, *args))
+        self._wake()
+
+    def _wake(self) -> None:
+        if not self._is_woken:
+            self._is_woken = True
+            self._wake_writer.send(b"\0")
+
+    def _on_woken(self) -> None:
+        self._wake_reader.recv(4_096)
+        self._is_woken = False
+        self._run_posted()
+        self._advance()
+
+    def _run_posted(self) -> None:
+        while self._posted:
+            self._posted.popleft()()
+
+    def _on_readable(self) -> None:
+        assert self._helper is not None
+        if (calls := self._helper.read()) is None:
+            self._replace_helper()
+            return
+        for name, *args in calls:
+            getattr(self, f"_on_{name}")(*args)
+        self._run_posted()
+        self._advance()
+
+    def _advance(self) -> None:
+        """Starts and claims what the pool has room for, and tells the helper how many leases to hold."""
+        consumer, stages = self._consumer, self._stages
+        slots = internals.pool_slots(consumer)
+        ahead = 0 if _wants_no_prefetch(consumer) else self._lookahead.ahead(slots)
+        starting = []
+        while stages[Stage.CLAIMED] and len(stages[Stage.RUNNING]) < slots:
+            starting.append(delivery := next(iter(stages[Stage.CLAIMED])))
+            self._move(delivery, Stage.RUNNING)
+            self._calls.append(("start", delivery.lease))
+        taken = len(stages[Stage.CLAIMING]) + len(stages[Stage.CLAIMED]) + len(stages[Stage.RUNNING])
+        for _ in range(min(len(stages[Stage.WAITING]), slots + ahead - taken)):
+            self._move(delivery := next(iter(stages[Stage.WAITING])), Stage.CLAIMING)
+            self._calls.append(("claim", delivery.lease, revokes.key_of(delivery.request.id)))
+        kept = min(len(stages[Stage.RECEIVED]), slots * consumer.prefetch_multiplier or _MAX_RECEIVED)
+        serve = ("serve", tuple(self._queues), max(0, slots + ahead + kept - self._unleased))
+        if serve != self._served:
+            self._served = serve
+            # It precedes the outcomes of this turn, so that a returned job does not come straight back.
+            self._calls.insert(0, serve)
+        calls, self._calls = self._calls, []
+        if calls and self._helper is not None:
+            self._helper.call_all(calls)
+        for delivery in starting:
+            self._to_pool(delivery.request)
+
+    def _move(self, delivery: Delivery, stage: Stage) -> None:
+        del self._stages[delivery.stage][delivery]
+        delivery.stage, delivery.since_s = stage, time.monotonic()
+        self._stages[stage][delivery] = None
+
+    def _current(self, lease: Lease) -> Delivery | None:
+        delivery = self._by_execution.get(lease[0])
+        return delivery if delivery is not None and delivery.lease == lease and delivery.outcome is None else None
+
+    # --- the helper's calls ---
+
+    def _on_leased(self, lease: Lease, queue: str, payload: bytes, attempts_left: int) -> None:
+        try:
+            delivery = Delivery(lease, messages.decode(payload), is_last_attempt=not attempts_left)
+        except ValueError as error:
+            self._calls.append(("end", lease, internals.failure(End.DEAD_LETTER, error)))
+            return
+        self._run_posted()
+        if (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
+            self._adopt(earlier, lease)
+        elif (outcome := self._remembered.get(delivery.identity)) is not None:
+            self._calls.append(("end", lease, outcome))
+        elif queue not in self._queues or earlier is not None:
+            self._calls.append(("end", lease, _RETURNED))
+        else:
+            self._by_tag[lease] = self._by_execution[lease[0]] = delivery
+            self._stages[Stage.RECEIVED][delivery] = None
+            self._deliver(delivery, self._queues[queue])
+
+    def _deliver(self, delivery: Delivery, queue: str) -> None:
+        try:
+            self._transport.deliver(queue, delivery.message, delivery.lease)
+        except Exception as error:
+            # Celery would end with this error, and so would each worker that leases the job next.
+            logger.exception("Celery cannot accept the execution %d", delivery.lease[0])
+            self._end(delivery, internals.failure(End.RETRIED, error))
+
+    def _adopt(self, delivery: Delivery, lease: Lease) -> None:
+        """Continues a task under a new lease. It has lost the earlier one, for example in a network partition."""
+        self._unleased -= not delivery.is_leased
+        delivery.lease, delivery.is_leased = lease, True
+        self._calls.append(("start", lease))
+
+    def _on_claimed(self, lease: Lease, is_first: bool, revoke: bytes | None) -> None:
+        if (delivery := self._current(lease)) is None:
+            return
+        self._lookahead.claimed(time.monotonic() - delivery.since_s)
+        request = delivery.request
+        if revokes.applies(revoke, delivery.message):
+            self._conclude(delivery, partial(internals.discard_as_revoked, request))
+        elif not is_first and not request.task.acks_late:
+            self._conclude(delivery, partial(internals.fail_as_lost, request, "the worker died while it had the task"))
+        elif not is_first and delivery.is_last_attempt:
+            self._conclude(delivery, partial(internals.fail_as_lost, request, "the task was requeued too often"))
+        else:
+            if not is_first:
+                internals.mark_redelivered(request)
+            delivery.watch = Watch(request, partial(self._end, delivery))
+            self._move(delivery, Stage.CLAIMED)
+
+    def _conclude(self, delivery: Delivery, store: Callable[[], Outcome | None]) -> None:
+        """Ends a task that must not run. If the result backend fails, a later attempt stores the task's state."""
+        try:
+            outcome = store()
+        except Exception as error:
+            logger.exception("the state of the task %s cannot be stored", delivery.request.id)
+            outcome = internals.failure(End.RETRIED, error)
+        self._end(delivery, outcome or Outcome(End.CANCELLED))
+
+    def _on_lost(self, lease: Lease) -> None:
+        if (delivery := self._current(lease)) is None or not delivery.is_leased:
+            return
+        delivery.is_leased = False
+        self._unleased += 1
+        may_run_elsewhere = delivery.stage not in (Stage.CLAIMED, Stage.RUNNING) or delivery.request.task.acks_late
+        if may_run_elsewhere and delivery.stage is not Stage.RUNNING:
+            self._return([delivery])
+        elif may_run_elsewhere and _cancels_on_loss(self._consumer):
+            self._interrupt(delivery, delivery.request.cancel)
+
+    def _on_cancelled(self, lease: Lease) -> None:
+        """Treats an operator's cancel like `revoke(terminate=True)`."""
+        if (delivery := self._current(lease)) is None:
+            return
+        if delivery.stage is Stage.RUNNING:
+            self._interrupt(delivery, delivery.request.terminate)
+        elif delivery.stage is Stage.RECEIVED:
+            self._end(delivery, Outcome(End.CANCELLED))
+        else:
+            self._conclude(delivery, partial(internals.discard_as_revoked, delivery.request))
+
+    def _interrupt(self, delivery: Delivery, kill: Callable[[object], None]) -> None:
+        try:
+            kill(self._consumer.pool)
+        except NotImplementedError:
+            logger.warning("the task %s runs on, because this pool cannot stop a task", delivery.request.id)
+
+    def _on_heard(self, broadcasts: list[tuple[str, bytes]], cursor: str) -> None:
+        if (transport := self._transport) is not None:
+            transport.listener.accept(broadcasts, cursor)
+            while transport.deliver_broadcast():
+                pass
+
+    def _on_tick(self) -> None:
+        if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):
+            before_s = time.monotonic() - _LONGEST_WAIT_S
+            waiting = (*self._stages[Stage.WAITING], *self._stages[Stage.CLAIMED])
+            self._return(one for one in waiting if one.since_s < before_s and one.is_leased)
+
+    _on_log = staticmethod(helper.log)
+
+    def _on_failed(self, reason: str) -> None:
+        logger.critical("the worker cannot use its cluster: %s", reason)
+        raise WorkerShutdown(EX_FAILURE)
+
+    # --- Celery's calls ---
+
+    def _on_request(self, request: Request) -> None:
+        delivery = self._by_tag.get(request.message.delivery_tag)
+        if delivery is None or delivery.outcome is not None:
+            internals.forget(request)
+        else:
+            delivery.request = request
+            self._move(delivery, Stage.WAITING)
+
+    def _on_revoked(self, request: object, **_signal: object) -> None:
+        if (delivery := self._by_tag.get(internals.delivery_tag_of(request))) is not None:
+            self._end(delivery, Outcome(End.CANCELLED))
+
+    def _on_unknown(self, message: Any, name: str, **_signal: object) -> None:
+        self._on_refused(message, NotRegistered(name))
+
+    def _on_refused(self, message: Any, exc: BaseException | None, **_signal: object) -> None:
+        if exc is not None and (delivery := self._by_tag.get(message.delivery_tag)) is not None:
+            self._end(delivery, internals.failure(End.DEAD_LETTER, exc))
+
+    # --- the end of a delivery ---
+
+    def _end(self, delivery: Delivery, outcome: Outcome) -> None:
+        """Any thread may call this."""
+        if delivery.outcome is None:
+            delivery.outcome, delivery.reported_under = outcome, delivery.lease
+            if (current := self._helper) is not None:
+                current.call("end", delivery.reported_under, outcome)
+            self._post(self._remove, delivery)
+
+    def _return(self, deliveries: Iterable[Delivery]) -> None:
+        for delivery in [one for one in deliveries if one.outcome is None]:
+            delivery.outcome = _RETURNED
+            self._remove(delivery)
+
+    def _remove(self, delivery: Delivery) -> None:
+        outcome = delivery.outcome
+        assert outcome is not None
+        if delivery.reported_under != delivery.lease:
+            self._calls.append(("end", delivery.lease, outcome))
+        del self._by_tag[delivery.message["properties"]["delivery_tag"]], self._by_execution[delivery.lease[0]]
+        del self._stages[delivery.stage][delivery]
+        self._unleased -= not delivery.is_leased
+        if delivery.watch is not None:
+            delivery.watch.close()
+            delivery.watch = None
+        if delivery.stage is Stage.RUNNING:
+            self._lookahead.finished(time.monotonic() - delivery.since_s)
+        elif delivery.request is not None:
+            internals.forget(delivery.request)
+        if outcome.end not in (End.RETRIED, End.RETURNED):
+            self._remembered[delivery.identity] = outcome
+            if len(self._remembered) > _MAX_REMEMBERED:
+                self._remembered.popitem(last=False)
+
+
+def _wants_no_prefetch(consumer: WorkerConsumer) -> bool:
+    return bool(consumer.prefetch_multiplier == 1 or consumer.app.conf.get("worker_disable_prefetch"))
+
+
+def _cancels_on_loss(consumer: WorkerConsumer) -> bool:
+    return bool(consumer.app.conf.worker_cancel_long_running_tasks_on_connection_loss)

@@ -1,0 +1,65 @@
+"""Stores a kombu message as the payload of a job or the data of a broadcast.
+
+The payload is a JSON object, so that the dashboard can show and search it. It begins with the task's id and arguments,
+which a list of jobs previews. The body follows the first line break, in one of three forms:
+
+    {"headers":{"id":"…","argsrepr":"(1, 2)",…},"properties":{…},…     and then
+    ,⏎"body":[[1, 2], {}, …]}     a JSON body, unchanged
+    ,⏎"base64":"gASV…"}           any other small body, such as a pickle
+    }⏎ and the bytes              any other large body, since base64 would add a third
+
+Only a Celery worker decodes a body, after it has checked `accept_content`.
+"""
+
+import base64
+import json
+from typing import Any
+
+from kombu.utils import json as kombu_json
+
+from raftsched.celery.protocol import CONTENT_TYPE
+
+# kombu's form of a message: "body", "content-type", "content-encoding", "headers" and "properties".
+Message = dict[str, Any]
+
+_FIRST_HEADERS = ("id", "argsrepr", "kwargsrepr")
+_BASE64_MAX_BYTES = 32 * 1024
+_JSON_BODY, _BASE64_BODY = b'"body":', b'"base64":'
+_JSON_CONTENT_TYPE = f"{CONTENT_TYPE}+json"
+
+
+def encode(message: Message) -> tuple[bytes, str]:
+    """Returns the payload and its content type."""
+    body, headers = message["body"], message["headers"]
+    body = body.encode(errors="surrogatepass") if isinstance(body, str) else bytes(body)
+    fields = {"headers": {name: headers[name] for name in _FIRST_HEADERS if name in headers} | headers}
+    fields |= {name: value for name, value in message.items() if name not in ("headers", "body")}
+    head: bytes = kombu_json.dumps(fields, separators=(",", ":")).encode()
+    if message["content-type"] == "application/json" and not headers.get("compression"):
+        return b"%b,\n%b%b}" % (head[:-1], _JSON_BODY, body), _JSON_CONTENT_TYPE
+    if len(body) <= _BASE64_MAX_BYTES:
+        return b'%b,\n%b"%b"}' % (head[:-1], _BASE64_BODY, base64.b64encode(body)), _JSON_CONTENT_TYPE
+    return b"%b\n%b" % (head, body), CONTENT_TYPE
+
+
+def decode(payload: bytes) -> Message:
+    """Returns the message. Raises ValueError if the payload has none of the forms, as after a careless edit."""
+    head, _, rest = payload.partition(b"\n")
+    if head.endswith(b",") and rest.startswith(_JSON_BODY) and rest.endswith(b"}"):
+        message, body = kombu_json.loads(head[:-1] + b"}"), rest[len(_JSON_BODY) : -1]
+    elif head.endswith(b"}") and rest.strip():
+        message, body = kombu_json.loads(head), rest
+    else:
+        message, body = _decode_whole(payload)
+    if not isinstance(message, dict) or not all(isinstance(message.get(at), dict) for at in ("headers", "properties")):
+        raise ValueError('a Celery message needs the objects "headers" and "properties"')
+    return message | {"body": body}
+
+
+def _decode_whole(payload: bytes) -> tuple[object, bytes]:
+    """Also reads a payload that an operator has edited, and whose line breaks have changed."""
+    fields = json.loads(payload)
+    if not isinstance(fields, dict) or not ("body" in fields or isinstance(fields.get("base64"), str)):
+        raise ValueError('a Celery message needs "body" or "base64"')
+    body = json.dumps(fields.pop("body")).encode() if "body" in fields else base64.b64decode(fields.pop("base64"))
+    return kombu_json.loads(json.dumps(fields)), body

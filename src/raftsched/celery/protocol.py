@@ -1,0 +1,79 @@
+"""What a Celery worker and its helper process say to each other. Each side calls the other's methods by name.
+
+| The worker calls              | Meaning                                                                      |
+|-------------------------------|------------------------------------------------------------------------------|
+| `configure(options, name)`    | the first call                                                               |
+| `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
+| `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
+| `start(lease)`                | the task goes to the pool                                                    |
+| `end(lease, outcome)`         | report this to the cluster                                                   |
+| `listen(topics, cursor)`      | pass on these broadcasts                                                     |
+| `publish(topic, data)`        | send a broadcast                                                             |
+| `close()`                     | the last call; without it, the helper takes the worker for dead              |
+
+| The helper calls                            | Meaning                                                        |
+|---------------------------------------------|----------------------------------------------------------------|
+| `leased(lease, queue, payload, attempts)`   | a job has arrived                                              |
+| `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
+| `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
+| `heard(broadcasts, cursor)`                 | the data of broadcasts                                         |
+| `tick()`                                    | comes several times a second                                   |
+| `log(logger, level, text)`, `failed(text)`  | a log record; the cluster has rejected the worker              |
+"""
+
+import pickle
+import struct
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+# A job is a Celery message if its content type begins with this.
+CONTENT_TYPE = "application/vnd.celery"
+WORKER_LOST_CLASS = "billiard.exceptions.WorkerLostError"
+
+# An execution's id and a fencing token.
+Lease = tuple[int, int]
+# A method's name, and then its arguments.
+Call = tuple[Any, ...]
+
+_LENGTH = struct.Struct(">I")
+
+
+class End(IntEnum):
+    """What becomes of a job when the Celery worker is done with it."""
+
+    SUCCEEDED = 1
+    DEAD_LETTER = 2
+    CANCELLED = 3
+    # It is leased again, and has used an attempt. So a task that keeps killing its process does not loop for ever.
+    RETRIED = 4
+    # It is leased again, and has used no attempt.
+    RETURNED = 5
+
+
+class Outcome(NamedTuple):
+    """`text` is the job's result or error. `classes` names the error's class and its bases."""
+
+    end: End
+    text: str = ""
+    classes: tuple[str, ...] = ()
+
+
+def frame(call: Call) -> bytes:
+    content = pickle.dumps(call, pickle.HIGHEST_PROTOCOL)
+    return _LENGTH.pack(len(content)) + content
+
+
+class Frames:
+    """Collects the bytes that arrive from the other process, and splits them into calls."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def read(self, data: bytes) -> Iterator[Call]:
+        buffer = self._buffer
+        buffer += data
+        while len(buffer) >= _LENGTH.size and len(buffer) >= (end := _LENGTH.size + _LENGTH.unpack_from(buffer)[0]):
+            content = buffer[_LENGTH.size : end]
+            del buffer[:end]
+            yield pickle.loads(content)

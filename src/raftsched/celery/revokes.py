@@ -1,0 +1,42 @@
+"""Stores Celery's revokes in the cluster, so that they outlast the workers' memory.
+
+A revoke is a dedup key with the task's id. A worker reads that key in the same log entry that records the task's start,
+so a task never starts after `revoke` has returned.
+
+The key's value is the time of the revoke. It applies to every message with that id that was sent before, however long
+its countdown is. It also applies to those of the next three hours, such as a retry or a later link of a chain. That is
+how long a Celery worker remembers a revoke, and after that an application may use the id again.
+"""
+
+import hashlib
+import time
+from collections.abc import Iterable
+from datetime import timedelta
+
+from raftsched.celery import internals
+from raftsched.celery.messages import Message
+from raftsched.model import limits
+
+KEEP = timedelta(days=365)
+# The property of a message that has the time of its send, in seconds since the epoch.
+SENT_PROPERTY = "timestamp"
+_PREFIX = "celery/revoked/"
+
+
+def key_of(task_id: object) -> str:
+    key = f"{_PREFIX}{task_id}"
+    is_valid = len(key) <= limits.DEDUP_KEY_MAX_LENGTH and key.isprintable() and "/" not in key[len(_PREFIX) :]
+    return key if is_valid else _PREFIX + hashlib.sha256(key.encode(errors="replace")).hexdigest()
+
+
+def keys_of(task_ids: Iterable[object]) -> dict[str, bytes]:
+    """Returns the keys and values that revoke these tasks now."""
+    return dict.fromkeys(map(key_of, task_ids), b"%d" % time.time())
+
+
+def applies(revoke: bytes | None, message: Message) -> bool:
+    """Whether the stored value of a task's key revokes this message."""
+    if revoke is None or not revoke.isdigit():
+        return False
+    sent_s = message["properties"].get(SENT_PROPERTY)
+    return not isinstance(sent_s, int | float) or sent_s <= int(revoke) + internals.revoke_memory_s()

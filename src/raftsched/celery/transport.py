@@ -1,0 +1,258 @@
+"""The kombu transport: it routes published messages to jobs or broadcasts, and delivers messages to consumers."""
+
+import math
+import time
+import uuid
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any, NamedTuple, Protocol
+
+from amqp.protocol import queue_declare_ok_t
+from kombu import Connection, serialization
+from kombu.transport import TRANSPORT_ALIASES, virtual
+from kombu.utils.functional import maybe_list
+
+from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes
+from raftsched.celery.broadcasts import Binding, Listener
+from raftsched.celery.broker import BrokerUnavailable, broker_for
+from raftsched.celery.messages import Message
+from raftsched.celery.options import SCHEME, read_options
+from raftsched.client.errors import InvalidField
+from raftsched.version import VERSION
+
+# kombu passes the same properties again when it retries a send. This one keeps the request id between the tries.
+_REQUEST_ID = "raftsched_request_id"
+
+
+class Consumer(NamedTuple):
+    """Who gets the messages of a queue. With `no_ack`, a message counts as handled once it is delivered."""
+
+    channel: "Channel"
+    tag: str
+    callback: Callable[[virtual.Message], object]
+    no_ack: bool
+
+
+class Feed(Protocol):
+    """The source of a Celery worker's messages; see intake.py."""
+
+    def consumers_changed(self) -> None: ...
+
+    def acknowledged(self, delivery_tag: object) -> None: ...
+
+    def rejected(self, delivery_tag: object, *, requeue: bool) -> None: ...
+
+    def drain(self, timeout_s: float | None) -> None: ...
+
+
+class Channel(virtual.Channel):  # type: ignore[misc]
+    """kombu's base class keeps the exchanges and bindings, which are known only to this connection."""
+
+    connection: "Transport"
+    supports_fanout = True
+    body_encoding = None
+    from_transport_options = ()
+
+    def basic_publish(self, message: Message, exchange: str, routing_key: str, **_options: object) -> None:
+        properties = message["properties"]
+        properties["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        if self.connection.is_broadcast(exchange):
+            self._broadcast(message, exchange, routing_key)
+            return
+        if _REQUEST_ID not in properties:
+            properties |= {_REQUEST_ID: uuid.uuid4().hex, revokes.SENT_PROPERTY: int(time.time())}
+        stored = message | {"properties": {name: one for name, one in properties.items() if name != _REQUEST_ID}}
+        for number, queue in enumerate(self._route(exchange, routing_key)):
+            self.connection.broker.send(stored, queue, f"{properties[_REQUEST_ID]}/{number}")
+
+    def _route(self, exchange: str, routing_key: str) -> list[str]:
+        """Returns the queues of a message. Other brokers drop a message that has none, and this one raises."""
+        if not exchange:
+            return [routing_key]
+        for app in self.connection.broker.apps:
+            for queue in list(app.amqp.queues.values()):
+                if queue.name not in self.state.queue_index:
+                    queue(self).declare()
+        queues = set()
+        if exchange in self.state.exchanges:
+            refusals.check_exchange_type(self.state.exchanges[exchange]["type"], f"exchange {exchange!r}")
+            queues = self.typeof(exchange).lookup(self.get_table(exchange), exchange, routing_key, None)
+        if not queues:
+            message = f"{routing_key!r} leads to no queue of the exchange {exchange!r}: add one to task_queues"
+            raise InvalidField(message, field="routing_key")
+        return sorted(queues)
+
+    def _broadcast(self, message: Message, exchange: str, routing_key: str) -> None:
+        broker, exchange_type = self.connection.broker, self.typeof(exchange).type
+        if broadcasts.is_control(exchange) and exchange_type == "fanout" and (task_ids := _revoked_by(message)):
+            broker.revoke(task_ids)
+        broker.publish(broadcasts.topic_of(exchange, exchange_type, routing_key), messages.encode(message)[0])
+
+    def queue_bind(
+        self, queue: str, exchange: str = "", routing_key: str = "", arguments: object = None, **options: object
+    ) -> None:
+        if not self.connection.is_broadcast(exchange):
+            super().queue_bind(queue, exchange, routing_key, arguments, **options)
+            return
+        kind = self.typeof(exchange)
+        _, pattern, _ = kind.prepare_bind(queue, exchange, routing_key, arguments)
+        self.connection.listener.bind(Binding(queue, broadcasts.topic_of(exchange, kind.type, routing_key), pattern))
+
+    def _queue_bind(self, *_binding: object) -> None:
+        """The base class calls this to store a binding in the broker."""
+
+    def queue_declare(self, queue: str = "", passive: bool = False, **_options: object) -> queue_declare_ok_t:
+        """A queue needs no creation. Only a passive declaration, which asks for the size, calls the cluster."""
+        size = self.connection.broker.size(queue) if passive else 0
+        return queue_declare_ok_t(queue or f"amq.gen-{uuid.uuid4()}", size, 0)
+
+    def queue_purge(self, queue: str, **_options: object) -> int:
+        return 0 if self.connection.listener.has_queue(queue) else self.connection.broker.purge(queue)
+
+    def queue_delete(self, queue: str, if_empty: bool = False, **_options: object) -> None:
+        if self.connection.listener.has_queue(queue):
+            self.connection.listener.delete(queue)
+        elif not if_empty:
+            self.queue_purge(queue)
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Callable[[Any], object], consumer_tag: str, **_options: object
+    ) -> None:
+        transport = self.connection
+        if not transport.listener.has_queue(queue):
+            refusals.check_queue_count(len({queue, *transport.job_queues}))
+        transport.consumers[queue] = Consumer(self, consumer_tag, callback, no_ack)
+        transport.consumers_changed()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if not self.closed:
+            self.connection.cancel(lambda consumer: consumer.channel is self and consumer.tag == consumer_tag)
+
+    def basic_get(self, queue: str, **_options: object) -> None:
+        raise _not_a_worker(queue)
+
+    def basic_ack(self, delivery_tag: object, **_options: object) -> None:
+        if not self.closed and (feed := self.connection.feed):
+            feed.acknowledged(delivery_tag)
+
+    def basic_reject(self, delivery_tag: object, requeue: bool = False) -> None:
+        if not self.closed and (feed := self.connection.feed):
+            feed.rejected(delivery_tag, requeue=requeue)
+
+    def close(self) -> None:
+        if not self.closed:
+            self.connection.cancel(lambda consumer: consumer.channel is self)
+        super().close()
+
+
+class Transport(virtual.Transport):  # type: ignore[misc]
+    """One kombu connection. Raises InvalidField for a release or a setting that it cannot honour."""
+
+    Channel = Channel
+    driver_type = driver_name = SCHEME
+    can_parse_url = True
+    connection_errors = recoverable_connection_errors = (BrokerUnavailable,)
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(("direct", "topic", "fanout"))
+    )
+
+    def __init__(self, client: Connection, **options: object) -> None:
+        super().__init__(client, **options)
+        refusals.check_release()
+        if client.alt:
+            raise InvalidField("must be one URL, with slashes between the nodes", field="broker_url")
+        url = client.hostname or ""
+        self.broker = broker_for(url, read_options(url, client.transport_options, client.ssl))
+        self.listener = Listener(self.broker)
+        # By queue.
+        self.consumers: dict[str, Consumer] = {}
+        # Set on the main connection of a Celery worker. Only that connection can consume jobs.
+        self.feed: Feed | None = None
+
+    def driver_version(self) -> str:
+        return VERSION
+
+    def as_uri(self, uri: str, *_masking: object) -> str:
+        """The URL has no password to mask, and kombu would escape its colons."""
+        return uri
+
+    def establish_connection(self) -> "Transport":
+        """Calls the cluster, because health checks rely on `ensure_connection`."""
+        for app in self.broker.apps:
+            refusals.check_app(app)
+        self.broker.check_connection()
+        super().establish_connection()
+        return self
+
+    def is_broadcast(self, exchange: str) -> bool:
+        return bool(exchange) and (broadcasts.is_control(exchange) or exchange in self._event_exchanges)
+
+    @cached_property
+    def _event_exchanges(self) -> set[str]:
+        return broadcasts.event_exchanges(self.broker)
+
+    @property
+    def job_queues(self) -> list[str]:
+        """The consumed queues whose messages are jobs."""
+        return [queue for queue in self.consumers if not self.listener.has_queue(queue)]
+
+    def cancel(self, matches: Callable[[Consumer], bool]) -> None:
+        self.consumers = {queue: consumer for queue, consumer in self.consumers.items() if not matches(consumer)}
+        self.consumers_changed()
+
+    def consumers_changed(self) -> None:
+        if self.feed is not None:
+            self.feed.consumers_changed()
+
+    def deliver(self, queue: str, message: Message, delivery_tag: object = None) -> None:
+        """Passes a message to the queue's consumer."""
+        consumer = self.consumers[queue]
+        message["properties"]["delivery_tag"] = delivery_tag
+        consumer.callback(consumer.channel.message_to_python(message))
+        if consumer.no_ack:
+            consumer.channel.basic_ack(delivery_tag)
+
+    def deliver_broadcast(self) -> bool:
+        """Delivers the next message of the listener's inbox, and returns whether there was one."""
+        while self.listener.inbox:
+            queue, message = self.listener.inbox.popleft()
+            if queue in self.consumers:
+                self.deliver(queue, message)
+                return True
+        return False
+
+    def drain_events(self, _connection: object, timeout: float | None = None) -> None:
+        """Waits for messages, or raises TimeoutError. kombu counts replies by these calls, so each delivers one."""
+        if self.feed is not None:
+            self.feed.drain(timeout)
+            return
+        if queues := self.job_queues:
+            raise _not_a_worker(queues[0])
+        left_s = math.inf if timeout is None else timeout
+        deadline_s, is_first = time.monotonic() + left_s, True
+        while not self.deliver_broadcast():
+            if left_s <= 0 and not is_first:
+                raise TimeoutError
+            if self.consumers:
+                self.listener.poll(max(left_s, 0.0))
+            else:
+                time.sleep(min(max(left_s, 0.0), 1.0))
+            left_s, is_first = deadline_s - time.monotonic(), False
+
+
+def _not_a_worker(queue: str) -> InvalidField:
+    return InvalidField("can be consumed only on the connection of a Celery worker", field=f"queue {queue!r}")
+
+
+def _revoked_by(message: Message) -> list[object]:
+    """Returns the ids that a control command revokes. This process has just serialized the command itself."""
+    kind = message["content-type"]
+    command = serialization.loads(message["body"], kind, message["content-encoding"], accept={kind})
+    if not isinstance(command, dict) or command.get("method") not in ("revoke", "terminate"):
+        return []
+    return list(maybe_list((command.get("arguments") or {}).get("task_id")) or ())
+
+
+# With the alias, a URL alone is enough for `inspect conf`, and for the target of `celery migrate`.
+TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
+bootstep.install()

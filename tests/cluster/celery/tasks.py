@@ -1,0 +1,105 @@
+"""A Celery application that knows nothing of raftsched. Its settings come from the environment.
+
+Each task appends a line to a file when it starts. A task that is *held* runs until the test creates a file of its name.
+"""
+
+import json
+import os
+import signal
+import time
+from pathlib import Path
+from typing import Any
+
+from celery import Celery, Task, shared_task
+from celery.exceptions import Reject
+
+SETTINGS_VARIABLE = "TEST_CELERY_SETTINGS"
+DIRECTORY_VARIABLE = "TEST_CELERY_DIRECTORY"
+STARTS_FILE = "starts"
+
+app = Celery("shop", set_as_current=SETTINGS_VARIABLE in os.environ)
+app.conf.update(json.loads(os.environ.get(SETTINGS_VARIABLE, "{}")))
+
+
+class CardDeclined(ValueError):
+    pass
+
+
+def _start(name: str) -> Path:
+    directory = Path(os.environ[DIRECTORY_VARIABLE])
+    with (directory / STARTS_FILE).open("a") as starts:
+        starts.write(f"{name}\n")
+    return directory
+
+
+def _hold(name: str) -> str:
+    released = _start(name) / name
+    while not released.exists():
+        time.sleep(0.02)
+    return name
+
+
+@shared_task(name="shop.add")
+def add(x: int, y: int) -> int:
+    return x + y
+
+
+@shared_task(name="shop.echo")
+def echo(value: Any) -> Any:
+    return value
+
+
+@shared_task(name="shop.note")
+def note(name: str, seconds: float = 0.0) -> str:
+    _start(name)
+    time.sleep(seconds)
+    return name
+
+
+@shared_task(name="shop.note_late", acks_late=True)
+def note_late(name: str, seconds: float = 0.0) -> str:
+    return note(name, seconds)
+
+
+@shared_task(name="shop.limited", rate_limit="4/s")
+def limited(name: str) -> None:
+    _start(name)
+
+
+@shared_task(name="shop.hold")
+def hold(name: str) -> str:
+    return _hold(name)
+
+
+@shared_task(name="shop.hold_late", acks_late=True, bind=True)
+def hold_late(self: Task, name: str) -> list[object]:
+    return [_hold(name), self.request.delivery_info["redelivered"]]
+
+
+@shared_task(name="shop.charge", throws=(KeyError,))
+def charge(name: str, error: str = "declined") -> str:
+    if not (_start(name) / name).exists():
+        raise KeyError(name) if error == "expected" else CardDeclined(f"the card of {name} has expired")
+    return name
+
+
+@shared_task(name="shop.retry_once", bind=True)
+def retry_once(self: Task, name: str) -> int:
+    _start(f"{name}/{self.request.retries}")
+    if not self.request.retries:
+        raise self.retry(countdown=0)
+    return self.request.retries
+
+
+@shared_task(name="shop.requeue_once", bind=True, acks_late=True)
+def requeue_once(self: Task, name: str) -> str:
+    _start(name)
+    if not self.request.delivery_info["redelivered"]:
+        raise Reject("not now", requeue=True)
+    return name
+
+
+@shared_task(name="shop.crash", acks_late=True, reject_on_worker_lost=True)
+def crash(name: str) -> None:
+    _start(name)
+    os.kill(os.getpid(), signal.SIGKILL)

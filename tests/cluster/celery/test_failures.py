@@ -1,0 +1,157 @@
+"""Celery's best-known failures do not occur. The numbers are those of issues in celery/celery."""
+
+import time
+
+import pytest
+from celery import chain, chord, states
+from celery.exceptions import ChordError, OperationalError, WorkerLostError
+
+from raftsched.client import JobState
+from tests.cluster.celery.conftest import NewShop
+from tests.cluster.celery.shop import Shop
+from tests.cluster.harness import SESSION_TTL_MS, Cluster
+from tests.waiting import sleep_while, until
+
+SESSION_TTL_S = SESSION_TTL_MS / 1000
+WORKER_LOST = "billiard.exceptions.WorkerLostError"
+
+
+def test_a_long_countdown_and_a_long_task_run_once(new_shop: NewShop, node: Cluster) -> None:
+    """#4400. The solo pool blocks its whole process, and keeps its lease all the same."""
+    shop = new_shop(node, {"visibility_timeout": 1})
+    shop.start_worker("--pool=solo")
+    long = shop.send("note_late", "long", SESSION_TTL_S + 1)
+    delayed = shop.send("note_late", "delayed", countdown=SESSION_TTL_S)
+    shop.wait_started("long")
+    shop.start_worker("--pool=threads")
+    assert [shop.get(long), shop.get(delayed)] == ["long", "delayed"]
+    shop.wait_idle()
+    assert shop.starts == {"long": 1, "delayed": 1}
+
+
+@pytest.mark.parametrize("with_helper", [False, True], ids=["process", "machine"])
+def test_a_workers_death_repeats_late_tasks_and_fails_the_others(shop: Shop, with_helper: bool) -> None:
+    """#7924 and #2911. Neither chord hangs, and the tasks that had not begun are unaffected."""
+    body = shop.app.signature("shop.echo")
+    late = chord([shop.call("hold_late", "late"), shop.call("note", "a")], body.clone(), app=shop.app).apply_async()
+    member = shop.call("hold", "early")
+    lost = member.freeze()
+    early = chord([member, shop.call("note", "b")], body.clone(), app=shop.app).apply_async()
+    worker = shop.start_worker()
+    shop.wait_started("late", "early")
+    waiting = shop.send("note", "waiting")
+    shop.kill(worker, with_helper=with_helper)
+
+    shop.release("late", "early")
+    shop.start_worker("--pool=threads")
+    assert shop.get(late) == [["late", True], "a"]
+    assert isinstance(shop.get(early), ChordError)
+    assert isinstance(shop.get(lost), WorkerLostError)
+    assert shop.get(waiting) == "waiting"
+    shop.wait_idle()
+    assert shop.starts == {"late": 2, "early": 1, "a": 1, "b": 1, "waiting": 1}
+    assert shop.dead_letters() == {lost.id: WORKER_LOST}
+
+
+def test_a_revoke_needs_no_running_worker(shop: Shop) -> None:
+    """#8888. It also covers an id that has not been sent yet."""
+    sent = shop.send("note", "sent")
+    shop.app.control.revoke([sent.id, "not-yet-sent"])
+    later, kept = shop.send("note", "later", task_id="not-yet-sent"), shop.send("note", "kept")
+    shop.start_worker("--pool=solo")
+    shop.wait_idle()
+    assert [sent.state, later.state, kept.state] == [states.REVOKED, states.REVOKED, states.SUCCESS]
+    assert shop.starts == {"kept": 1}
+    shop.wait_state(sent.id, JobState.CANCELLED)
+
+
+def test_a_shared_rate_limit_covers_all_workers(new_shop: NewShop, node: Cluster) -> None:
+    """#5732. With a limit for each worker, the two would start 20 tasks in 2.5 s."""
+    shop = new_shop(node, {"shared_rate_limits": True})
+    workers = [shop.start_worker("--pool=threads", waits=False) for _ in range(2)]
+    until(lambda: {worker.name for worker in workers} <= node.worker_names())
+    began_s = time.monotonic()
+    for number in range(20):
+        shop.send("limited", f"task-{number}")
+    until(lambda: len(shop.starts) == 20)
+    per_s = burst = 4
+    assert burst + per_s * (time.monotonic() - began_s) >= 20
+
+
+def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_node: Cluster) -> None:
+    """#8082. A task that ends during the outage sends the rest of its chain afterwards."""
+    shop = new_shop(single_node, {"send_timeout": 0.3})
+    shop.start_worker()
+    running, chained = (
+        shop.send("hold_late", "running"),
+        chain(shop.call("hold", "first"), shop.call("note", "second"))(),
+    )
+    shop.wait_started("running", "first")
+    accepted = [f"task-{number}" for number in range(100)]
+    for name in accepted:
+        shop.send("note", name)
+
+    single_node.nodes[1].kill()
+    shop.release("first")
+    with pytest.raises(OperationalError):
+        shop.send("note", "refused", retry=False)
+    sleep_while("the outage outlasts the session", SESSION_TTL_S + 1)
+    single_node.nodes[1].start()
+    shop.start_worker("--pool=threads")
+
+    assert shop.get(chained) == "second"
+    shop.wait_started(*accepted)
+    shop.release("running")
+    assert shop.get(running) == ["running", False]
+    shop.wait_idle()
+    assert shop.starts == dict.fromkeys([*accepted, "running", "first", "second"], 1)
+    assert not shop.dead_letters()
+    assert len(shop.app.control.ping(limit=2, timeout=30)) == 2
+
+
+@pytest.mark.soak
+def test_an_outage_of_15_s_restarts_no_task_with_default_settings(new_shop: NewShop, tmp_path) -> None:
+    with Cluster(tmp_path / "cluster", session_ttl_ms=10_000).running() as cluster:
+        shop = new_shop(cluster)
+        shop.start_worker()
+        shop.start_worker()
+        results = [shop.send("hold_late", "late"), shop.send("hold", "early")]
+        shop.wait_started("late", "early")
+        for node in cluster.nodes.values():
+            node.kill()
+        sleep_while("all nodes are down", 15)
+        for node in cluster.nodes.values():
+            node.start()
+        cluster.wait_serving()
+        sleep_while("the sessions could expire", 15)
+        shop.release("late", "early")
+        assert [shop.get(result) for result in results] == [["late", False], "early"]
+        shop.wait_idle()
+        assert (shop.starts, shop.dead_letters()) == ({"late": 1, "early": 1}, {})
+
+
+def test_a_task_outlives_its_lease_and_its_helper(shop: Shop) -> None:
+    """The job comes back to the worker that still runs it, as after a partition."""
+    worker = shop.start_worker("--pool=threads", "--concurrency=3")
+    results = [shop.send("hold", "running"), shop.send("hold", "finishing")]
+    shop.wait_started("running", "finishing")
+    helper = shop.helper_of(worker)
+    assert helper is not None
+    helper.suspend()
+    until(lambda: worker.name not in shop.cluster.worker_names(), "the session has expired")
+    shop.release("finishing")
+    shop.get(results[1])
+    helper.kill()
+    shop.wait_state(results[1].id, JobState.SUCCEEDED)
+    shop.release("running")
+    shop.wait_state(results[0].id, JobState.SUCCEEDED)
+    assert shop.starts == {"running": 1, "finishing": 1}
+
+
+@pytest.mark.soak
+def test_a_task_that_always_kills_its_process_ends_its_chord(shop: Shop) -> None:
+    shop.start_worker()
+    result = chord([shop.call("crash", "poison"), shop.call("add", 1, 1)], shop.call("echo", 1), app=shop.app)()
+    until(result.ready, "the chord has ended", 300)
+    assert isinstance(result.result, ChordError)
+    assert shop.starts == {"poison": 10}

@@ -1,0 +1,149 @@
+"""What an application sees of its tasks, and what an operator sees of their jobs. The tests share one worker."""
+
+import asyncio
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from celery import chain, chord, states
+from kombu import Exchange, Queue
+
+from raftsched.client import ExecutionState, InvalidField, JobState, Worker
+from tests.cluster.celery.conftest import NewShop, shops_in
+from tests.cluster.celery.shop import Shop
+from tests.cluster.celery.tasks import CardDeclined
+from tests.cluster.harness import Cluster
+from tests.cluster.rest import call
+from tests.waiting import eventually, until
+
+
+@pytest.fixture(scope="module")
+def served(node: Cluster, backend: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    for new_shop in shops_in(tmp_path_factory.mktemp("served"), backend):
+        shop = new_shop(node, {"visibility_timeout": 1}, accept_content=["json", "pickle"])
+        shop.start_worker("--queues=celery,Build:Large")
+        yield shop
+
+
+def test_a_task_is_a_job_with_its_name_and_its_id(served: Shop) -> None:
+    result = served.send("add", 4_711, 1, priority=7, queue="Build:Large")
+    assert served.get(result) == 4_712
+    served.wait_state(result.id, JobState.SUCCEEDED)
+    (job,) = served.client.list(text=result.id, payload_previews=True)
+    assert (job.handler, job.priority) == ("shop.add", 7)
+    assert job.queue.startswith(f"{served.namespace}.build_large-")
+    assert result.id in job.payload_preview
+    assert "(4711, 1)" in job.payload_preview
+
+
+def test_chains_groups_and_chords_work(served: Shop) -> None:
+    header = [served.call("add", number, number) for number in range(10)]
+    flow = chain(served.call("add", 1, 1), chord(header, served.app.signature("shop.echo"), app=served.app))
+    assert served.get(flow.apply_async()) == list(range(0, 20, 2))
+
+
+def test_a_failure_is_a_dead_letter_with_its_own_class_and_can_be_replayed(served: Shop) -> None:
+    result = served.send("charge", "ada")
+    assert isinstance(served.get(result), CardDeclined)
+    served.wait_state(result.id, JobState.DEAD_LETTER)
+    (execution,) = served.client.find_executions(text=result.id, error_class="CardDeclined")
+    assert execution.error.startswith("tests.cluster.celery.tasks.CardDeclined: the card of ada has expired\n")
+    assert "in charge" in execution.error
+    served.release("ada")
+    served.client.replay(execution.id)
+    until(lambda: served.app.AsyncResult(result.id).state == states.SUCCESS)
+    assert served.starts["ada"] == 2
+
+
+def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> None:
+    expected, retried = served.send("charge", "bob", "expected"), served.send("retry_once", "cy")
+    assert served.get(retried) == 1
+    served.wait_state(expected.id, JobState.SUCCEEDED)
+    served.wait_state(retried.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
+
+
+def test_a_task_can_requeue_itself(served: Shop) -> None:
+    assert served.get(served.send("requeue_once", "dee")) == "dee"
+    assert served.starts["dee"] == 2
+
+
+def test_what_celery_refuses_is_a_dead_letter(served: Shop) -> None:
+    unknown = served.app.send_task("shop.no such task")
+    disallowed = served.send("echo", 1, serializer="yaml")
+    late = served.send("hold", "slow", time_limit=0.2)
+    wanted = {
+        unknown.id: "celery.exceptions.NotRegistered",
+        disallowed.id: "kombu.exceptions.ContentDisallowed",
+        late.id: "billiard.exceptions.TimeLimitExceeded",
+    }
+    until(lambda: wanted.keys() <= served.dead_letters().keys())
+    assert wanted.items() <= served.dead_letters().items()
+
+
+def test_an_expired_task_is_cancelled(served: Shop) -> None:
+    result = served.send("note", "stale", countdown=0.3, expires=0.1)
+    served.wait_state(result.id, JobState.CANCELLED)
+    assert (result.state, served.starts["stale"]) == (states.REVOKED, 0)
+
+
+def test_an_operators_cancel_stops_a_running_task(served: Shop) -> None:
+    result = served.send("hold", "unwanted")
+    served.wait_started("unwanted")
+    (execution,) = served.client.find_executions(text=result.id, linearizable=True)
+    served.client.cancel_execution(execution.id)
+    until(lambda: served.client.get_execution(execution.id).state is ExecutionState.CANCELLED)
+    assert result.state == states.REVOKED
+
+
+@pytest.mark.parametrize("size", [10, 1_000_000])
+@pytest.mark.parametrize("options", [{"serializer": "pickle"}, {"compression": "gzip"}, {}], ids=str)
+def test_any_serializer_and_size_arrives_unchanged(served: Shop, options: dict[str, str], size: int) -> None:
+    text = "ü\n\0}" + "".join(map(str, range(size)))[:size]
+    assert served.get(served.send("echo", text, **options)) == text
+
+
+def test_the_dashboard_shows_the_arguments_of_a_pickled_task(served: Shop) -> None:
+    result = served.send("add", 815, 1, serializer="pickle")
+    (job,) = served.jobs(result.id)
+    assert json.loads(served.client.get(job.id).payload)["headers"]["argsrepr"] == "(815, 1)"
+    shown = call(served.cluster.http_url(1), f"GET /api/jobs/{job.id}")
+    assert shown["job"]["payload"]["headers"]["id"] == result.id
+
+
+def test_too_large_an_argument_is_refused_by_the_send(served: Shop) -> None:
+    with pytest.raises(InvalidField, match="payload"):
+        served.send("echo", "x" * (5 << 20))
+
+
+async def test_native_tasks_share_a_queue_with_celery(served: Shop) -> None:
+    queue = f"{served.namespace}.celery"
+    job = await asyncio.to_thread(served.client.create, "native.greet", queue=queue)
+    assert await asyncio.to_thread(served.get, served.send("add", 1, 2)) == 3
+    native = Worker(list(served.cluster.addresses.values()), queues=[queue])
+    native.handler("native.greet")(lambda context: context.attempt)
+    serving = asyncio.create_task(native.serve())
+    await eventually(lambda: native.stats.confirmed)
+    native.stop()
+    await serving
+    assert await asyncio.to_thread(served.client.wait_value, job.id) == 1
+
+
+def test_topic_routes_follow_the_applications_queues(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node)
+    feeds = Exchange("feeds", type="topic")
+    shop.app.conf.task_queues = [Queue("celery"), Queue("rss", feeds, "feed.#"), Queue("all", feeds, "*.import")]
+    result = shop.send("add", 1, 1, exchange="feeds", routing_key="feed.import")
+    assert [job.queue.partition(".")[2] for job in shop.jobs(result.id)] == ["all", "rss"]
+    with pytest.raises(InvalidField, match=r"'mail.send' leads to no queue of the exchange 'feeds'"):
+        shop.send("add", 1, 1, exchange="feeds", routing_key="mail.send")
+
+
+def test_purge_cancels_only_celerys_jobs(shop: Shop) -> None:
+    native = shop.client.create("native.greet", queue=f"{shop.namespace}.celery")
+    due, delayed = shop.send("add", 1, 1), shop.send("add", 1, 1, eta=datetime.now(UTC) + timedelta(days=400))
+    with shop.app.connection() as connection:
+        until(lambda: connection.default_channel.queue_declare("celery", passive=True).message_count == 2)
+    assert shop.app.control.purge() == 2
+    assert {job.state for job in shop.jobs(due.id) + shop.jobs(delayed.id)} == {JobState.CANCELLED}
+    assert shop.client.get(native.id).state is JobState.ACTIVE

@@ -1,0 +1,142 @@
+"""The stock worker: its pools, remote control, events and shutdown."""
+
+import os
+import signal
+import uuid
+from pathlib import Path
+
+import httpx
+import psutil
+import pytest
+from celery import states
+from celery.exceptions import WorkerLostError
+
+from raftsched.client import JobState, Role, SyncClient, TlsFiles
+from tests.cluster.celery.conftest import NewShop
+from tests.cluster.celery.shop import Shop
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import free_ports
+from tests.waiting import DEADLINE_S, until
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
+def test_a_pool_runs_tasks_obeys_commands_and_shuts_down_warmly(shop: Shop, pool: str) -> None:
+    worker = shop.start_worker(f"--pool={pool}")
+    control, reply = shop.app.control, {"destination": [worker.name], "timeout": DEADLINE_S}
+    results = [shop.send("add", number, 1) for number in range(30)]
+    failed = shop.send("charge", "ada")
+    assert [shop.get(result) for result in results] == list(range(1, 31))
+    shop.wait_state(failed.id, JobState.DEAD_LETTER)
+    assert control.ping(**reply) == [{worker.name: {"ok": "pong"}}]
+    assert control.inspect(**reply).conf()[worker.name]["broker_transport"] == "raftsched.celery:Transport"
+
+    other = shop.send("hold", "other", queue="other")
+    control.add_consumer("other", reply=True, **reply)
+    shop.wait_started("other")
+    if pool != "solo":
+        assert [task["id"] for task in control.inspect(**reply).active()[worker.name]] == [other.id]
+        control.cancel_consumer("celery", reply=True, **reply)
+        until(lambda: [one.queues for one in _status(shop, worker.name)] == [(f"{shop.namespace}.other",)])
+
+    helper = shop.helper_of(worker)
+    assert helper is not None
+    # A service manager may signal the helper too.
+    for pid in (helper.pid, worker.pid):
+        os.kill(pid, signal.SIGTERM)
+    until(lambda: "Warm shutdown" in worker.tail())
+    shop.release("other")
+    until(lambda: not worker.alive)
+    assert (worker.exit_code, shop.get(other)) == (0, "other")
+    assert [job.state for job in shop.jobs(other.id)] == [JobState.SUCCEEDED]
+    assert not helper.is_running() or helper.status() == psutil.STATUS_ZOMBIE
+    until(lambda: not _status(shop, worker.name))
+
+
+def _status(shop: Shop, name: str) -> list:
+    return [worker for worker in shop.client.status().workers if worker.name == name]
+
+
+def test_a_worker_leases_no_more_slow_tasks_than_it_has_slots(shop: Shop) -> None:
+    for number in range(200):
+        shop.send("add", number, 1, priority=9, ignore_result=True)
+    names = [f"slow-{number}" for number in range(12)]
+    for name in names:
+        shop.send("hold", name)
+    worker = shop.start_worker("--autoscale=2,1")
+    until(lambda: len(shop.starts) == 2 and [one.leased for one in _status(shop, worker.name)] == [2])
+    shop.app.control.autoscale(3, 1)
+    until(lambda: len(shop.starts) == 3)
+    shop.release(*names)
+    shop.wait_idle()
+    assert (shop.starts, shop.dead_letters()) == (dict.fromkeys(names, 1), {})
+
+
+def test_terminate_and_a_cold_shutdown_end_running_tasks(shop: Shop) -> None:
+    worker = shop.start_worker("--concurrency=3")
+    revoked, early, late = shop.send("hold", "revoked"), shop.send("hold", "early"), shop.send("hold_late", "late")
+    shop.wait_started("revoked", "early", "late")
+    revoked.revoke(terminate=True)
+    shop.wait_state(revoked.id, JobState.CANCELLED)
+    assert revoked.state == states.REVOKED
+    os.kill(worker.pid, signal.SIGQUIT)
+    until(lambda: not worker.alive)
+    shop.release("early", "late")
+    shop.start_worker("--pool=solo")
+    assert shop.get(late) == ["late", True]
+    assert isinstance(shop.get(early), WorkerLostError)
+    assert shop.starts == {"revoked": 1, "early": 1, "late": 2}
+
+
+def test_flower_sees_workers_and_tasks(shop: Shop) -> None:
+    (port,) = free_ports(1)
+    shop.run("flower", "flower", "--address=127.0.0.1", f"--port={port}", "--basic-auth=ops:secret")
+    worker = shop.start_worker("--pool=threads", "--task-events")
+
+    def api(path: str) -> dict:
+        try:
+            return httpx.get(f"http://127.0.0.1:{port}/api/{path}", auth=("ops", "secret"), trust_env=False).json()
+        except httpx.ConnectError:
+            return {}
+
+    until(lambda: api("workers?status=true").get(worker.name))
+    result = shop.send("add", 2, 3)
+    until(lambda: api("tasks").get(result.id, {}).get("result") == "5")
+    until(lambda: "shop.add" in api("workers?refresh=true").get(worker.name, {}).get("registered", ()))
+
+
+def test_pings_and_events_stay_out_of_the_log(new_shop: NewShop, single_node: Cluster) -> None:
+    shop = new_shop(single_node)
+    worker = shop.start_worker("--pool=solo")
+    before = shop.client.status()
+    for _ in range(30):
+        assert shop.app.control.ping([worker.name], timeout=DEADLINE_S)
+        with shop.app.events.default_dispatcher() as dispatcher:
+            dispatcher.send("task-custom", uuid=str(uuid.uuid4()))
+    after = shop.client.status()
+    # The worker's session is renewed through the log, a few times meanwhile.
+    renewals = (after.replicated_clock - before.replicated_clock).total_seconds() * 4 + 10
+    assert after.commit_index - before.commit_index < renewals
+    assert after.executions == before.executions
+
+
+def test_tls_and_the_role_application_are_enough(new_shop: NewShop, tmp_path: Path) -> None:
+    with Cluster(tmp_path / "cluster", nodes=1, protected=True).running() as cluster:
+        protection = cluster.protection
+        assert protection is not None
+        addresses, tls = list(cluster.addresses.values()), TlsFiles(protection.authority)
+        with SyncClient(addresses, credentials=tls, token=protection.admin_token) as admin:
+            token = admin.create_token("shop", Role.APPLICATION, namespace="shop", queues=["*"]).token
+        settings = {"broker_use_ssl": {"ca_certs": str(protection.authority)}}
+        shop = new_shop(cluster, {"namespace": "shop", "token": token}, **settings)
+        revoked = shop.send("note", "revoked")
+        revoked.revoke()
+        worker = shop.start_worker("--pool=gevent")
+        assert shop.get(shop.send("retry_once", "ada")) == 1
+        shop.wait_state(revoked.id, JobState.CANCELLED)
+        assert token not in str(shop.app.control.inspect([worker.name], timeout=DEADLINE_S).conf()[worker.name])
+
+        stranger = new_shop(cluster, {"namespace": "other", "token": token}, **settings)
+        refused = stranger.start_worker("--pool=solo", waits=False)
+        until(lambda: not refused.alive)
+        assert refused.exit_code
+        assert "namespace" in refused.tail()

@@ -1,0 +1,1 @@
+"""Tests of the Celery transport that need no process."""
