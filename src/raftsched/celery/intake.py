@@ -217,12 +217,13 @@ class Intake:
 
     def drain(self, timeout_s: float | None) -> None:
         assert self._helper is not None
-        readable, _, _ = select.select([self._helper, self._wake_reader], [], [], timeout_s)
+        from_helper, wake = self._helper.fileno(), self._wake_reader.fileno()
+        readable, _, _ = select.select([from_helper, wake], [], [], timeout_s)
         if not readable:
             raise TimeoutError
-        if self._wake_reader in readable:
+        if wake in readable:
             self._on_woken()
-        if self._helper in readable:
+        if from_helper in readable:
             self._on_readable()
 
     # --- the main loop ---

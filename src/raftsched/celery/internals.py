@@ -147,7 +147,7 @@ class Watch:
     def close(self) -> None:
         """Breaks the reference cycle, so that the task's arguments are freed at once."""
         for name in self._WRAPPED:
-            vars(self._request).pop(name, None)
+            delattr(self._request, name)
 
     def _execute_using_pool(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         """The pools of threads and of greenlets call no callback if Celery's own code raises, as for a MemoryError."""

@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 from collections.abc import Callable
+from typing import Any
 
 from raftsched.celery.helper_process.leases import Leases
 from raftsched.celery.helper_process.parent import Parent
@@ -66,9 +67,10 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
         parent.dispatch_to(leases, relay)
         duties = [asyncio.create_task(duty) for duty in (leases.run(), relay.run())]
         try:
+            awaited: list[asyncio.Future[Any]] = [parent.ended, *duties]
             while parent.is_alive():
                 parent.tick()
-                await asyncio.wait([parent.ended, *duties], timeout=_TICK_S, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait(awaited, timeout=_TICK_S, return_when=asyncio.FIRST_COMPLETED)
                 for duty in duties:
                     if duty.done():
                         duty.result()
