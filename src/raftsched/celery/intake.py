@@ -154,7 +154,7 @@ class Intake:
         self._queues = {}
         self._run_posted()
         self._return(one for one in self._by_tag.values() if one.stage is not Stage.RUNNING)
-        self._advance()
+        self._call_helper(concurrency=0)
 
     def close(self) -> None:
         self.detach()
@@ -162,7 +162,7 @@ class Intake:
             signal.disconnect(dispatch_uid=id(self))
         if self._helper is not None:
             self._run_posted()
-            self._advance()
+            self._call_helper(concurrency=0)
             self._stop_helper()
         if self._hub is not None:
             self._hub.remove(self._wake_reader.fileno())
@@ -272,16 +272,19 @@ class Intake:
             self._move(delivery := next(iter(stages[Stage.WAITING])), Stage.CLAIMING)
             self._calls.append(("claim", delivery.lease, revokes.key_of(delivery.request.id)))
         kept = min(len(stages[Stage.RECEIVED]), slots * consumer.prefetch_multiplier or _MAX_RECEIVED)
-        serve = ("serve", tuple(self._queues), max(0, slots + ahead + kept - self._unleased))
-        if serve != self._served:
+        self._call_helper(concurrency=max(0, slots + ahead + kept - self._unleased))
+        for delivery in starting:
+            self._to_pool(delivery.request)
+
+    def _call_helper(self, concurrency: int) -> None:
+        """Sends the calls of this turn."""
+        if (serve := ("serve", tuple(self._queues), concurrency)) != self._served:
             self._served = serve
-            # It precedes the outcomes of this turn, so that a returned job does not come straight back.
+            # It precedes the outcomes, so that a returned job does not come straight back.
             self._calls.insert(0, serve)
         calls, self._calls = self._calls, []
         if calls and self._helper is not None:
             self._helper.call_all(calls)
-        for delivery in starting:
-            self._to_pool(delivery.request)
 
     def _move(self, delivery: Delivery, stage: Stage) -> None:
         del self._stages[delivery.stage][delivery]

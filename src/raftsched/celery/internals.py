@@ -4,6 +4,7 @@ A new release of Celery is supported once this file has been checked against it,
 docs/testing.md. Celery's worker is imported lazily, because a process that only sends does not load it.
 """
 
+import traceback
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -12,7 +13,6 @@ from billiard.einfo import ExceptionInfo
 from celery import Celery, _state, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
-from kombu.utils.encoding import safe_str
 
 from raftsched.celery.protocol import End, Outcome
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_names, truncate
@@ -123,9 +123,15 @@ def _has_stored_success(request: Request) -> bool:
 def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
     """Describes an error. `info` has its original class even if the pool had to replace the error to pickle it."""
     classes = class_names(error if info is None else info.type)
-    heading = truncate(f"{classes[0]}: {safe_str(error)}", _HEADING_BYTES)
+    heading = _heading(classes[0], error)
     frames = b"" if info is None else info.traceback.encode(errors="replace")[_HEADING_BYTES + 1 - MAX_ERROR_BYTES :]
     return Outcome(end, f"{heading}\n{frames.decode(errors='ignore')}" if frames else heading, classes)
+
+
+def _heading(class_name: str, error: BaseException) -> str:
+    # Unlike `str`, this survives an error whose `__str__` raises.
+    message = str(traceback.TracebackException.from_exception(error, limit=0))
+    return truncate(f"{class_name}: {message}" if message else class_name, _HEADING_BYTES)
 
 
 class Watch:
@@ -199,5 +205,5 @@ class Watch:
         if self._is_requeued:
             return Outcome(End.RETURNED) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
         if isinstance(error, (Retry, Ignore, *request.task.throws)):
-            return Outcome(End.SUCCEEDED, truncate(f"{type(error).__name__}: {safe_str(error)}", _HEADING_BYTES))
+            return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return failure(End.DEAD_LETTER, error, info)

@@ -54,6 +54,10 @@ class Shop:
         for helper in self._helpers:
             _kill(helper)
         self.client.close()
+        # A result unsubscribes from Redis when it is collected, which may be after the end of Redis.
+        results = self.app.backend.result_consumer
+        results.stop()
+        results.cancel_for = lambda _task_id: None
         self.app.close()
 
     def run(self, name: str, *arguments: str) -> Process:

@@ -51,7 +51,7 @@ def test_a_failure_is_a_dead_letter_with_its_own_class_and_can_be_replayed(serve
     assert execution.error.startswith("tests.cluster.celery.tasks.CardDeclined: the card of ada has expired\n")
     assert "in charge" in execution.error
     served.release("ada")
-    served.client.replay(execution.id)
+    served.client.replay([execution.id])
     until(lambda: served.app.AsyncResult(result.id).state == states.SUCCESS)
     assert served.starts["ada"] == 2
 
@@ -108,7 +108,7 @@ def test_the_dashboard_shows_the_arguments_of_a_pickled_task(served: Shop) -> No
     (job,) = served.jobs(result.id)
     assert json.loads(served.client.get(job.id).payload)["headers"]["argsrepr"] == "(815, 1)"
     shown = call(served.cluster.http_url(1), f"GET /api/jobs/{job.id}")
-    assert shown["job"]["payload"]["headers"]["id"] == result.id
+    assert shown["payload"]["headers"]["id"] == result.id
 
 
 def test_too_large_an_argument_is_refused_by_the_send(served: Shop) -> None:

@@ -58,6 +58,9 @@ def test_only_quick_tasks_are_claimed_ahead(task_s: float, claim_s: float, ahead
     assert lookahead.ahead(slots=2) == 0
     lookahead.claimed(claim_s)
     lookahead.finished(task_s)
+    assert lookahead.ahead(slots=2) == 0
+    for _ in range(200):
+        lookahead.finished(task_s)
     assert lookahead.ahead(slots=2) == ahead
     now_s = 1.0
     assert lookahead.ahead(slots=2) == 0

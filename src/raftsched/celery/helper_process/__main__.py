@@ -39,6 +39,8 @@ class _ToParent(logging.Handler):
 async def serve(connection: socket.socket, worker_pid: int) -> None:
     parent = await Parent.connect(connection, worker_pid)
     logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[_ToParent(parent)])
+    # Celery has already logged each failure that the handler reports.
+    logging.getLogger("raftsched.client.worker.runners").setLevel(logging.CRITICAL)
     try:
         if (configuration := await parent.configuration()) is not None:
             await _serve_configured(parent, *configuration)
