@@ -26,15 +26,19 @@ PATTERNS = CLIENT_FILE["tool"]["hatch"]["build"]["hooks"]["custom"]["files"]
 
 # The distribution of each import whose name differs from it.
 DISTRIBUTIONS = {
+    "amqp": "celery",
     "asgiref": "django",
+    "billiard": "celery",
     "google.protobuf": "protobuf",
     "google.rpc": "googleapis-common-protos",
     "grpc": "grpcio",
+    "kombu": "celery",
     "opentelemetry": "opentelemetry-api",
     "pydantic_core": "pydantic",
 }
 # The modules that may import an extra's dependencies. Others import these modules only inside `needing_extra`.
 EXTRAS = {
+    "celery": ("raftsched.celery.",),
     "django": ("raftsched.django",),
     "http": ("raftsched.cli.worker.http_",),
     "otel": ("raftsched.client.span",),

@@ -14,7 +14,7 @@ from kombu.common import Broadcast
 from raftsched.celery import refusals
 from raftsched.celery.options import Options, handler_of, read_options
 from raftsched.client import InvalidField, NodeTooOld
-from tests.unit.test_house import ROOT
+from tests.cluster.processes import ROOT
 
 URL = "raftsched://a:7100/b:7100"
 
