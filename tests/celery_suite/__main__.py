@@ -21,6 +21,7 @@ from bench.compare.packages import CannotInstall
 from tests.celery_suite.outcomes import BROKERS, FAULTS, Result, Results, differences, report
 from tests.celery_suite.shard import Shard
 from tests.celery_suite.suite import CannotRun, Suite
+from tests.cluster.processes import free_ports
 
 
 def parse() -> argparse.Namespace:
@@ -30,7 +31,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--broker", choices=BROKERS, help="run on this broker only")
     parser.add_argument("--celery", default=importlib.metadata.version("celery"), help="Celery's version (%(default)s)")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3, 5), help="the size of each shard's cluster (1)")
-    parser.add_argument("--shards", type=int, default=4, help="parallel pytest processes for each broker (4)")
+    parser.add_argument("--shards", type=int, default=6, help="parallel pytest processes for each broker (6)")
     parser.add_argument("--timeout-s", type=float, default=240, help="for each test; two tests wait for 150 s (240)")
     arguments = parser.parse_args()
     if min(arguments.shards, arguments.timeout_s) <= 0:
@@ -42,6 +43,8 @@ def run(arguments: argparse.Namespace, suite: Suite, tests: list[str], directory
     """Runs all shards of all brokers at once, since the tests mostly wait."""
     results: dict[str, dict[str, Result]] = {broker: {} for broker in BROKERS if arguments.broker in (None, broker)}
     stop, shards = threading.Event(), arguments.shards
+    # The first call creates the sequence of ports. Threads that each create their own can draw the same port.
+    free_ports(1)
     with ThreadPoolExecutor(len(results) * shards) as pool:
         try:
             runs = {}
