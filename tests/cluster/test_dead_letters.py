@@ -1,13 +1,14 @@
 """An execution that runs out of attempts becomes a dead letter. Repeated requests to replay it replay it only once."""
 
 import uuid
+from pathlib import Path
 
 import grpc
 import pytest
 
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.api import error_of
-from tests.cluster.harness import Cluster
+from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
@@ -67,6 +68,20 @@ def test_attempts_that_ran_out_end_among_the_dead_letters_and_a_replay_runs_once
     assert (executions[0].replayed_as,) == replayed
     assert executions[0].scheduled_for == executions[1].scheduled_for
     assert not dead_letters(shared_cluster, job.namespace)
+
+
+def test_a_node_with_an_age_limit_discards_dead_letters(tmp_path: Path) -> None:
+    machine = Machine(environment={"RAFTSCHED_RETENTION_DEAD_LETTER_MAX_AGE": "1s"})
+    with Cluster(tmp_path / "cluster", nodes=1, machines={1: machine}).running() as cluster:
+        job = failing_job(max_attempts=1)
+        job_id = cluster.api.create(job).job.id
+        with RawWorker(cluster.node(1)) as worker:
+            worker.hello("failing", job.queue)
+            worker.credit(1)
+            lease = worker.lease()
+            worker.fail(lease.token, lease.execution_ids[0], "failed")
+        until(lambda: cluster.api.executions(job_id)[0].discarded, "the dead letter is discarded")
+        assert not dead_letters(cluster, job.namespace)
 
 
 def test_only_dead_letters_can_be_replayed(shared_cluster: Cluster) -> None:

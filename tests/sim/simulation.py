@@ -152,7 +152,7 @@ class Settings:
             worker_reach=rng.choice((0, 0, 1, 2)),
             retention=RetentionSettings(age_ms=0, request_id_age_ms=0)
             if corrected
-            else _with_budget(_drawn_retention(rng), seed),
+            else _with_dead_letter_age(_with_budget(_drawn_retention(rng), seed), seed),
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
             replace_margin_ms=rng.choice((4_000, 4_000, tick_loop.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25 or has_blocks,
@@ -175,6 +175,11 @@ def _with_budget(retention: RetentionSettings, seed: int) -> RetentionSettings:
     """Gives every fourth seed a size budget, which the state exceeds always or from some time on."""
     budget = SizeBudget(1 if seed % 8 == 2 else 300_000)
     return replace(retention, max_size=budget, min_age_ms=3_000) if seed % 4 == 2 else retention
+
+
+def _with_dead_letter_age(retention: RetentionSettings, seed: int) -> RetentionSettings:
+    """Gives every third seed an age limit for dead letters, so that discards race with replays and deletions."""
+    return replace(retention, dead_letter_max_age_ms=8_000 if seed % 2 else 2_000) if seed % 3 == 2 else retention
 
 
 def _drawn_retention(rng: random.Random) -> RetentionSettings:

@@ -356,8 +356,8 @@ const (
 	AlarmKind_ALARM_KIND_UNSPECIFIED AlarmKind = 0
 	// A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.
 	AlarmKind_ALARM_KIND_CLOCK AlarmKind = 8
-	// The number of dead letters exceeds this node's quota. Dead letters are never dropped automatically: replay or
-	// discard them, or delete their jobs.
+	// The number of dead letters exceeds this node's quota. Replay or discard them, delete their jobs, or limit their
+	// age with the node setting `dead_letter_max_age`.
 	AlarmKind_ALARM_KIND_DEAD_LETTERS AlarmKind = 1
 	// This node's disk is nearly full. All nodes store the same data, so the other disks may fill up soon.
 	AlarmKind_ALARM_KIND_DISK AlarmKind = 2

@@ -5,14 +5,15 @@
 * Tick processes the sessions and other deadlines that have expired. It is unrelated to the ticks of schedules.
 * AssignShards distributes the shards of the due index among the nodes.
 
-This module also drives the loops for cron ticks, retention and the sweep. A deposed leader may propose the same
-commands, which the state machine tolerates. It runs on the core thread.
+This module also drives the loops for cron ticks, retention, old dead letters and the sweep. A deposed leader may
+propose the same commands, which the state machine tolerates. It runs on the core thread.
 """
 
 import logging
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+from raftsched.dispatch.dead_letter_loop import DeadLetterLoop, DeadLetterViews
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
@@ -36,7 +37,7 @@ NEVER_S = float("-inf")
 DEFAULT_RETENTION = RetentionSettings()
 
 
-class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
+class LeaderViews(TickViews, ReclaimViews, DeadLetterViews, SweepViews, Protocol):
     """The parts of the state machine that the leader's loops read."""
 
 
@@ -74,6 +75,9 @@ class LeaderDuties:
         self._tick_not_before_s = 0.0
         self._ticks = TickLoop(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
         self._reclaim = ReclaimLoop(machine=machine, submit=submit, clock=clock, settings=retention)
+        self._dead_letters = DeadLetterLoop(
+            machine=machine, submit=submit, clock=clock, max_age_ms=retention.dead_letter_max_age_ms
+        )
         self._sweep = SweepLoop(machine=machine, submit=submit, clock=clock)
         # Whether an AssignShards is in flight.
         self._assigning = False
@@ -125,6 +129,7 @@ class LeaderDuties:
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
             self._expire(now_s, grace_ms),
             self._reclaim.poll(now_s),
+            self._dead_letters.poll(now_s),
             self._sweep.poll(now_s),
         ]
         return min(wait for wait in waits if wait is not None)

@@ -4,8 +4,8 @@ Each Reclaim is one *slice*. From level 4 on, the expiry index says when somethi
 proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many slices, and slow
 down while they find nothing.
 
-Retention never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs
-on the core thread.
+Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
+the core thread.
 """
 
 import logging
@@ -131,7 +131,7 @@ class ReclaimLoop:
         is_over = 0 < quota < self._machine.counters.dead_letters
         if is_over and not self._is_over_quota:
             logger.warning(
-                "%d dead letters exceed the quota, and retention never removes them: replay them or delete their jobs",
+                "%d dead letters exceed the quota: replay or discard them, or set `dead_letter_max_age`",
                 self._machine.counters.dead_letters,
                 extra={"dead_letters": self._machine.counters.dead_letters, "quota": quota},
             )

@@ -46,7 +46,7 @@ class RetentionSettings:
     executions: int = 0
     # How long request ids are kept after the first request; 0 means forever.
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
-    # An alarm is raised above this number of dead letters; 0 disables it. Dead letters are never dropped.
+    # An alarm is raised above this number of dead letters; 0 disables it. The quota discards none of them.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA
     # How long audit records are kept; 0 means forever.
     audit_age_ms: int = DEFAULT_AUDIT_AGE_MS
@@ -60,9 +60,11 @@ class RetentionSettings:
     initial_max_size: SizeBudget | None = None
     # The budget spares a success for this long after its end, so that its caller can fetch the result.
     min_age_ms: int = MINUTE_MS
+    # How long after its failure a dead letter is discarded; 0 means never.
+    dead_letter_max_age_ms: int = 0
 
     def __post_init__(self) -> None:
-        for name in ("age_ms", "request_id_age_ms", "audit_age_ms"):
+        for name in ("age_ms", "request_id_age_ms", "audit_age_ms", "dead_letter_max_age_ms"):
             age_ms = getattr(self, name)
             if age_ms and not RETENTION_AGE_MIN_MS <= age_ms <= RETENTION_AGE_MAX_MS:
                 raise InvalidField("must be 1 s to 10 years, or 0", field=f"retention.{name}")

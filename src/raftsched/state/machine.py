@@ -31,7 +31,15 @@ from raftsched.model.errors import (
 )
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import announce, deadlines, family_work, pause_migration, sweep, workflow_operations
+from raftsched.state.commands import (
+    announce,
+    dead_letters,
+    deadlines,
+    family_work,
+    pause_migration,
+    sweep,
+    workflow_operations,
+)
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
@@ -484,6 +492,10 @@ class Machine:
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
         """Whether a cheap check suggests that the Reclaim command would find expired rows."""
         return self._commands[self.level].reclaim_is_due(self._context, settings, now_ms)
+
+    def old_dead_letters(self, until_ms: int, start: bytes, limit: int) -> tuple[list[int], bytes]:
+        """Finds unresolved dead letters that failed by `until_ms`; see `dead_letters.find_old`."""
+        return dead_letters.find_old(self._context, until_ms, start, limit)
 
     def unverified_since_ms(self) -> int:
         """Returns when the last verification began, in which all nodes hash their whole state for comparison.

@@ -89,7 +89,7 @@ COMMENTS = {
     'raftsched.v1.Alarm.message': 'A human-readable description.',
     'raftsched.v1.AlarmKind': 'The cause of an alarm.',
     'raftsched.v1.AlarmKind.ALARM_KIND_CLOCK': "A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.",
-    'raftsched.v1.AlarmKind.ALARM_KIND_DEAD_LETTERS': "The number of dead letters exceeds this node's quota. Dead letters are never dropped automatically: replay or discard them, or delete their jobs.",
+    'raftsched.v1.AlarmKind.ALARM_KIND_DEAD_LETTERS': "The number of dead letters exceeds this node's quota. Replay or discard them, delete their jobs, or limit their age with the node setting `dead_letter_max_age`.",
     'raftsched.v1.AlarmKind.ALARM_KIND_DISK': "This node's disk is nearly full. All nodes store the same data, so the other disks may fill up soon.",
     'raftsched.v1.AlarmKind.ALARM_KIND_NODE_BEHIND': 'A member has prevented the level from rising for a long time, or cannot connect because its release is too old.',
     'raftsched.v1.AlarmKind.ALARM_KIND_NO_NEW_WORK': 'Too many nodes have less free space than their disk reserve. Calls that add work are refused with DISKS_NEARLY_FULL.',

@@ -341,8 +341,8 @@ class SimClient(ChangeCalls):
         try:
             replayed = await self._call("replay", replay)
         except (IllegalTransition, ExecutionNotFound, NodeTooOld):
-            # The job was cancelled or deleted, another client has replayed the dead letter, or the node has restarted
-            # from a state of an earlier level.
+            # The job was cancelled or deleted, the dead letter was replayed or discarded meanwhile, or the node has
+            # restarted from a state of an earlier level.
             return
         self._ledger.response_index = max(self._ledger.response_index, replayed.index)
         for old, new in zip(chosen, replayed.new_execution_ids, strict=True):

@@ -106,7 +106,7 @@ class Account:
         """The number of duplicate runs to allow: one per lost lease, and some for each replay or second run
         of a tick.
         """
-        replays = sum(1 for one in self.executions.values() if one.replayed_as)
+        replays = sum(1 for one in self.executions.values() if one.replayed_as not in (0, rows.DISCARDED))
         reruns = replays + len(self.superseded)
         return sum(one.lost_leases for one in self.executions.values()) + 8 * reruns
 

@@ -131,6 +131,7 @@ def test_too_many_dead_letters_are_logged_once_until_there_are_fewer(caplog: pyt
         ({"age_ms": 999}, "retention.age_ms"),
         ({"request_id_age_ms": -1}, "retention.request_id_age_ms"),
         ({"executions": 100_001}, "retention.executions"),
+        ({"dead_letter_max_age_ms": 999}, "retention.dead_letter_max_age_ms"),
         ({"dead_letter_quota": -1}, "retention.dead_letter_quota"),
     ],
 )

@@ -76,6 +76,9 @@ SETTINGS_WITHOUT_OPTION = {
         "Number of dead letters above which an alarm is raised; 0 turns the alarm off. The quota removes nothing.",
         "100000",
     ),
+    "retention.dead_letter_max_age": SettingHelp(
+        'How long after its failure a dead letter is discarded; "0s" means never.', '"0s"'
+    ),
     "retention.audit_age": SettingHelp('How long audit records are kept; "0s" means forever.', '"365d"'),
     "retention.event_age": SettingHelp(
         'How long the change feed and the resolved alerts are kept, at least "1h"; "0s" limits only their sizes.',

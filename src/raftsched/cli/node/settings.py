@@ -434,6 +434,7 @@ _TABLES: dict[str, dict[str, _Reader]] = {
         "max_executions": _integer,
         "request_ids": _duration,
         "dead_letter_quota": _integer,
+        "dead_letter_max_age": _duration,
         "audit_age": _duration,
         "audit_records": _integer,
         "event_age": _duration,

@@ -48,8 +48,8 @@ class AlarmKind(StrEnum):
 
     * CLOCK: A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last
       hour.
-    * DEAD_LETTERS: The number of dead letters exceeds this node's quota. Dead letters are never dropped automatically:
-      replay or discard them, or delete their jobs.
+    * DEAD_LETTERS: The number of dead letters exceeds this node's quota. Replay or discard them, delete their jobs, or
+      limit their age with the node setting `dead_letter_max_age`.
     * DISK: This node's disk is nearly full. All nodes store the same data, so the other disks may fill up soon.
     * NODE_BEHIND: A member has prevented the level from rising for a long time, or cannot connect because its release
       is too old.

@@ -45,7 +45,7 @@ export function failuresPage() {
   const isFiltered = Object.values(executions).some(Boolean);
   return [
     heading("Failures", {
-      detail: "Dead letters have failed permanently, and stay until you replay or discard them",
+      detail: "Dead letters have failed permanently, and stay until they are replayed or discarded",
       actions: groups.some(({ dead_letters }) => dead_letters) && [
         bulkAction("Replay all", "REPLAY_DEAD_LETTERS", { executions }),
         bulkAction("Discard all", "DISCARD_DEAD_LETTERS", { executions }),

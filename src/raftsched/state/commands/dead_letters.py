@@ -81,6 +81,26 @@ def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.Disca
     return Done()
 
 
+def find_old(context: ApplyContext, until_ms: int, start: bytes, limit: int) -> tuple[list[int], bytes]:
+    """Returns the ids of unresolved dead letters that failed by `until_ms`, and the position at which to continue.
+
+    It reads at most `limit` entries of the index, from the position `start`. The position is empty at both ends.
+    """
+    cursor = context.writer.cursor(context.tables.dead_letters)
+    found: list[int] = []
+    for _ in range(limit):
+        if not cursor.set_range(start):
+            return found, b""
+        namespace, dead_ms, execution = keys.unpack_dead_letter(cursor.key())
+        if dead_ms <= until_ms:
+            found.append(execution)
+            start = keys.dead_letter(namespace, dead_ms, execution + 1)
+        else:
+            # The other dead letters of this namespace are younger still.
+            start = keys.dead_letter(namespace, keys.MAX_MS, 0)
+    return found, start
+
+
 def _requested_keys(executions: bytes) -> list[bytes]:
     check_column(executions, "execution_ids")
     asked = id_columns.split_ids(executions)

@@ -110,6 +110,13 @@ def test_retention_is_a_node_setting(tmp_path: Path) -> None:
         node_config({**base, "retention": {"age_ms": 5}})
 
 
+def test_dead_letters_have_an_age_limit_only_if_it_is_set(tmp_path: Path) -> None:
+    settings = read_settings_file(written(tmp_path, "[retention]\ndead_letter_max_age = '2d'\n"))
+    base = {"node_id": 1, "data_dir": tmp_path, "listen": "10.0.0.1:1"}
+    assert node_config({**base, **settings}).retention.dead_letter_max_age_ms == 2 * 86_400_000
+    assert node_config(base).retention.dead_letter_max_age_ms == 0
+
+
 def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match="No such file"):
         read_settings_file(tmp_path / "gone.toml")
