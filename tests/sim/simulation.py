@@ -118,6 +118,8 @@ class Settings:
     sweeps_always: bool = False
     # The interval at which nodes compare their whole content; 0 means never.
     verify_every_ms: int = 0
+    # Whether handlers also record their starts and put keys, and workers change their sessions' queues.
+    has_rare_calls: bool = False
     # Whether alert rules are put and deleted.
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
@@ -161,6 +163,7 @@ class Settings:
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             pauses_queues=seed % 3 == 0,
             has_alerts=seed % 4 == 1,
+            has_rare_calls=seed % 4 == 3,
             has_services=seed % 5 == 0,
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
@@ -264,6 +267,8 @@ class Simulation:
         ]
         for worker in self.workers[: settings.bad_workers]:
             worker.misbehaves = True
+        for worker in self.workers:
+            worker.makes_rare_calls = settings.has_rare_calls
         self.loop = SimLoop(self.timeline)
         self.clients = [
             client_type(

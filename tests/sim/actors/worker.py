@@ -63,6 +63,8 @@ class SimWorker:
         self.number = number
         self.wall_offset_ms = 0
         self.misbehaves = self.is_up = self.is_stalled = False
+        # See `Settings.has_rare_calls`.
+        self.makes_rare_calls = False
         # The access token, if any. See namespace_admin.py.
         self.token = ""
         self.life = 0
@@ -216,7 +218,7 @@ class SimWorker:
             self._opening = stream
             self._opened_us = self._timeline.now_us
         hello = worker_pb2.Hello(worker=self.token or f"w{self.number}", session=self.session, queues=[QUEUE])
-        if self.session % 4 == 3 and node.number % 2 and not self.token:
+        if self.makes_rare_calls and self.session and node.number % 2 and not self.token:
             # Such a session's queues change with its streams.
             hello.queues.append("spare")
         hello.uses_exchanges = self._uses_exchanges
@@ -512,9 +514,9 @@ class SimWorker:
         self._timeline.note("runs", self.number, (leased.key, leased.execution, leased.token), show=False)
         if leased.upstreams:
             self._handler_calls.read_upstream(leased)
-        if leased.execution % 8 == 0:
+        if self.makes_rare_calls and leased.execution % 2:
             self._handler_calls.claim_start(leased)
-        if leased.execution % 32 == 5:
+        if self.makes_rare_calls and leased.execution % 32 == 5:
             self._handler_calls.put_and_read(leased)
         if leased.handler == ONCE:
             self._handler_calls.do_once(leased, partial(self._done_once, leased))
