@@ -6,21 +6,28 @@
 A task's message is a job, whose handler is the task's name. Remote control and events are broadcasts, which stay out of
 the Raft log. Retries, chains and chords remain Celery's own, with the application's result backend.
 
-| Runs in         | File              | Job                                                                  |
-|-----------------|-------------------|----------------------------------------------------------------------|
-| every process   | `transport.py`    | kombu's interface: routing, and consumers                            |
-|                 | `broker.py`       | the calls to the cluster                                             |
-|                 | `options.py`      | the URL, the transport options, and the names of queues and handlers |
-|                 | `messages.py`     | a message as a payload                                               |
-|                 | `broadcasts.py`   | listening for control commands, their replies and events             |
-|                 | `revokes.py`      | the stored form of a revoke                                          |
-|                 | `refusals.py`     | the releases and settings that are refused                           |
-|                 | `internals.py`    | all use of Celery's undocumented parts                               |
-| `celery worker` | `bootstep.py`     | joining the worker's start, event loop and shutdown                  |
-|                 | `intake.py`       | the way of a job from its lease to the pool, and its outcome         |
-|                 | `lookahead.py`    | how many tasks to claim before a slot is free                        |
-|                 | `helper.py`       | starting the helper process; `protocol.py` has what the two say      |
-| the helper      | `helper_process/` | the session, the leases, and the relay of broadcasts                 |
+| Runs in         | File                  | Job                                                                  |
+|-----------------|-----------------------|----------------------------------------------------------------------|
+| every process   | `transport.py`        | kombu's interface: routing, and consumers                            |
+|                 | `broker.py`           | the calls to the cluster                                             |
+|                 | `options.py`          | the URL, the transport options, and the names of queues and handlers |
+|                 | `messages.py`         | a message as a payload                                               |
+|                 | `broadcasts.py`       | listening for control commands, their replies and events             |
+|                 | `revokes.py`          | the stored form of a revoke                                          |
+|                 | `refusals.py`         | the releases and settings that are refused                           |
+|                 | `internals.py`        | all use of Celery's undocumented parts                               |
+|                 | `beat/names.py`       | the names of schedules, of their queue, and of beat's lease          |
+|                 | `beat/sends.py`       | the request ids that keep a periodic task from being sent twice      |
+| `celery worker` | `bootstep.py`         | joining the worker's start, event loop and shutdown                  |
+|                 | `intake.py`           | the way of a job from its lease to the pool, and its outcome         |
+|                 | `lookahead.py`        | how many tasks to claim before a slot is free                        |
+|                 | `helper.py`           | starting the helper process; `protocol.py` has what the two say      |
+|                 | `beat/entries.py`     | reading `beat_schedule`, and sending the task of a tick              |
+|                 | `beat/translation.py` | Celery's schedules as the cluster's                                  |
+| the helper      | `helper_process/`     | the session, the leases, and the relay of broadcasts                 |
+|                 | `beat/ticks.py`       | registering the schedules, and taking their ticks                    |
+| `celery beat`   | `beat/service.py`     | sending only under the lease, and only what has no schedule          |
+|                 | `beat/lease.py`       | competing for that lease                                             |
 
 The *helper process* is a child of the Celery worker that runs an ordinary `Worker`. Celery's own process cannot: it
 forks at any time, which gRPC does not survive, and its solo and gevent pools would block the heartbeats.

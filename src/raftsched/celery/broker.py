@@ -3,6 +3,7 @@
 The calls use the SDK's threadless client, so they work before and after a fork, and under gevent.
 """
 
+import contextlib
 import logging
 import time
 from collections.abc import Iterable, Sequence
@@ -18,7 +19,8 @@ from raftsched.celery.helper import Helper
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options, handler_of
 from raftsched.client import Broadcast, BulkKind, Client, JobSpec, ReceivedBroadcasts, RetryPolicy
-from raftsched.client.errors import InvalidField, QueueNotFound, Unavailable
+from raftsched.client.calls.waiting import never_runs
+from raftsched.client.errors import IdempotencyConflict, InvalidField, JobNotFound, QueueNotFound, Unavailable
 from raftsched.client.tasks.connection import Calls
 from raftsched.client.tasks.sending import Origin, Outgoing
 from raftsched.client.transport.pem_files import PemFiles
@@ -75,9 +77,11 @@ class Broker:
         return self._call(Client.status).level
 
     def send(self, message: Message, queue: str, request_id: str) -> None:
-        """Creates the message's job. A repeated `request_id` creates no second one."""
+        """Creates the message's job. A repeated `request_id` creates no second one, even for another message."""
         outgoing = Outgoing([self._job(message, queue)], request_id, self._origin)
-        self._call(outgoing._create, is_patient=True)
+        # The repeated send of a periodic task differs, for example in its sender and its `expires`.
+        with contextlib.suppress(IdempotencyConflict):
+            self._call(outgoing._create, is_patient=True)
 
     def _job(self, message: Message, queue: str) -> JobSpec:
         headers, (payload, content_type) = message["headers"], messages.encode(message)
@@ -120,6 +124,13 @@ class Broker:
 
     def receive(self, topics: Sequence[str], cursor: str, wait_s: float = 0.0) -> ReceivedBroadcasts:
         return self._call(lambda client: client.receive_broadcasts(topics, cursor, wait=wait_s))
+
+    def has_schedule(self, name: str) -> bool:
+        """Whether an unfinished job has this name. A paused one counts."""
+        try:
+            return not never_runs(self._call(lambda client: client.get_by_name(name, linearizable=True)))
+        except JobNotFound:
+            return False
 
     def size(self, queue: str) -> int:
         """Returns the number of the queue's jobs that are due and wait for a worker."""

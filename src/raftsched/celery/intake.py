@@ -29,6 +29,7 @@ from celery.exceptions import NotRegistered, Reject, WorkerShutdown
 from celery.platforms import EX_FAILURE
 
 from raftsched.celery import helper, internals, messages, revokes
+from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.lookahead import Lookahead
@@ -99,6 +100,8 @@ class Intake:
         self._helper: Helper | None = None
         self._helper_started_s = 0.0
         self._hub: Any = None
+        # Set by the first `attach`.
+        self._entries: PlainEntries
         # Every delivery is in each of these: by its delivery tag, which is its first lease; by its execution's id; and
         # in the order in which it has reached its stage.
         self._by_tag: dict[object, Delivery] = {}
@@ -133,6 +136,8 @@ class Intake:
         """Begins to serve the consumers of a new connection."""
         self._transport, self._broker, transport.feed = transport, transport.broker, self
         if self._helper is None:
+            self._entries = PlainEntries(self._consumer.app, self._broker.options)
+            self._entries.warn()
             self._start_helper()
         # At a reconnect, Celery drops the requests that its pool has not accepted yet.
         self._return(one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request))
@@ -172,6 +177,7 @@ class Intake:
 
     def _start_helper(self) -> None:
         self._helper = self._broker.helper = Helper(self._broker.options, self._consumer.hostname)
+        self._helper.call("schedule", self._entries.names, self._entries.schedules)
         self._helper_started_s, self._served, self._topics = time.monotonic(), (), ()
 
     def _stop_helper(self) -> int:
@@ -388,6 +394,11 @@ class Intake:
             transport.listener.accept(broadcasts, cursor)
             while transport.deliver_broadcast():
                 pass
+
+    def _on_due(self, job: str, tick: str) -> None:
+        """It responds at once, because the rest of this turn may run a task."""
+        assert self._helper is not None
+        self._helper.call("sent", job, tick, self._entries.send(job, tick))
 
     def _on_tick(self) -> None:
         if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):

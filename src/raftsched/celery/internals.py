@@ -4,15 +4,17 @@ A new release of Celery is supported once this file has been checked against it,
 docs/testing.md. Celery's worker is imported lazily, because a process that only sends does not load it.
 """
 
+import inspect
 import traceback
-from collections.abc import Callable
-from functools import partial
+from collections.abc import Callable, Mapping
+from functools import partial, wraps
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
-from celery import Celery, _state, states
+from celery import Celery, _state, beat, signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.utils.imports import load_extension_class_names, symbol_by_name
 
 from raftsched.celery.protocol import End, Outcome
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_names, truncate
@@ -21,7 +23,10 @@ from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_nam
 Request = Any
 # A celery.worker.consumer.Consumer, which is the parent of the bootsteps that use the broker.
 WorkerConsumer = Any
+# A celery.beat.ScheduleEntry.
+BeatEntry = Any
 
+_BEAT_LOOP = inspect.unwrap(beat.Service.start).__code__
 _HEADING_BYTES = 1_024
 _SUCCEEDED = Outcome(End.SUCCEEDED)
 
@@ -207,3 +212,143 @@ class Watch:
         if isinstance(error, (Retry, Ignore, *request.task.throws)):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return failure(End.DEAD_LETTER, error, info)
+
+
+def is_default_scheduler(scheduler: Any) -> bool:
+    """Takes a class or its name, as the setting `beat_scheduler` does."""
+    name = scheduler if isinstance(scheduler, str) else f"{scheduler.__module__}.{scheduler.__qualname__}"
+    return name.replace(":", ".") in ("celery.beat.PersistentScheduler", "celery.beat.Scheduler")
+
+
+def beat_schedule(app: Celery) -> dict[str, Mapping[str, Any]]:
+    """Returns `beat_schedule`, with the entries that beat adds. Without a result backend, they would do nothing."""
+    scheduler = beat.Scheduler(app, lazy=True)
+    if not isinstance(app.backend, DisabledBackend):
+        scheduler.install_default_entries({})
+    defaults = {name: dict(entry, last_run_at=None) for name, entry in scheduler.schedule.items()}
+    return {**defaults, **app.conf.beat_schedule}
+
+
+def beat_entry(app: Celery, name: str, fields: Mapping[str, Any]) -> BeatEntry:
+    return beat.ScheduleEntry(**dict(fields, name=name, app=app))
+
+
+class _Sender(beat.Scheduler):  # type: ignore[misc]
+    """Keeps the error that `apply_entry` only logs. That method is the one that tools such as Sentry instrument."""
+
+    error: BaseException | None = None
+
+    def apply_async(self, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return super().apply_async(*args, **kwargs)
+        except beat.SchedulingError as error:
+            self.error = error.__context__ or error
+            raise
+
+
+def send_entry(app: Celery, entry: BeatEntry, task_id: str) -> None:
+    """Sends an entry's task as beat does, and raises the error of the send."""
+    sender, options = _Sender(app, lazy=True), {"task_id": task_id, **entry.options}
+    options["headers"] = dict(options.get("headers") or {})
+    sender.apply_entry(beat_entry(app, entry.name, dict(entry, options=options)))
+    if sender.error is not None:
+        raise sender.error
+
+
+class BeatService:
+    """A celery.beat.Service: the loop of `celery beat` and of `celery worker --beat`, and its scheduler."""
+
+    _JOINED = "_raftsched_joined"
+
+    def __init__(self, service: Any) -> None:
+        self._service = service
+        self.app: Celery = service.app
+        setattr(service, self._JOINED, True)
+
+    @property
+    def scheduler_name(self) -> str:
+        aliases = dict(load_extension_class_names("celery.beat_schedulers"))
+        kind = symbol_by_name(self._service.scheduler_cls, aliases=aliases)
+        return f"{kind.__module__}.{kind.__qualname__}"
+
+    @property
+    def is_loaded(self) -> bool:
+        return "scheduler" in vars(self._service)
+
+    @property
+    def is_stopping(self) -> bool:
+        return bool(self._service._is_shutdown.is_set())
+
+    def after_end(self, receiver: Callable[[], None]) -> None:
+        """Beat closes its scheduler in `sync`: at the end of its loop, and before that in its signal handler."""
+        original = self._service.sync
+
+        def sync() -> None:
+            try:
+                original()
+            finally:
+                receiver()
+
+        self._service.sync = sync
+
+    def load(self) -> None:
+        self._service.scheduler = self._service.get_scheduler()
+
+    def unload(self) -> None:
+        """Closes the scheduler. An empty one takes its place, because beat would load another in order to close it."""
+        old = vars(self._service).get("scheduler")
+        self._service.scheduler = beat.Scheduler(self.app, lazy=True)
+        if old is not None:
+            _drop_unsaved_runs(old)
+            old.close()
+
+    def announce(self) -> None:
+        """Lets the receivers of `beat_init` set up a new scheduler. RedBeat takes its own lock there."""
+        signals.beat_init.send(sender=self._service)
+
+    def intercept(self, tick: Callable[..., float], send: Callable[..., Any]) -> None:
+        """Wraps the scheduler's `tick` and `apply_async`. Each wrapper gets the original as its first argument."""
+        scheduler = self._service.scheduler
+        scheduler.tick, scheduler.apply_async = partial(tick, scheduler.tick), partial(send, scheduler.apply_async)
+
+    def save(self) -> None:
+        """Stores the entries' last runs, which beat does only every three minutes."""
+        self._service.scheduler._do_sync()
+
+    def take_back(self, entry: BeatEntry) -> None:
+        """Makes an entry due again. A scheduler counts a run before it sends the task."""
+        scheduler = self._service.scheduler
+        _drop_unsaved_runs(scheduler)
+        scheduler.schedule[entry.name] = entry
+
+
+def _drop_unsaved_runs(scheduler: Any) -> None:
+    """django-celery-beat and its imitations would write them later, over those of another beat."""
+    getattr(scheduler, "_dirty", set()).clear()
+
+
+def before_beat_starts(receiver: Callable[[BeatService], None]) -> None:
+    """The signal `beat_init` comes too late, since the scheduler has loaded its state by then."""
+    original = beat.Service.start
+
+    @wraps(original)
+    def start(service: Any, *args: Any, **kwargs: Any) -> None:
+        try:
+            receiver(BeatService(service))
+        except BaseException:
+            if "scheduler" in vars(service):
+                service.sync()
+            raise
+        original(service, *args, **kwargs)
+
+    beat.Service.start = start
+
+
+def calling_beat() -> BeatService | None:
+    """Returns the beat whose loop has led to this call, unless `before_beat_starts` or this function has seen it."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code is not _BEAT_LOOP:
+        frame = frame.f_back
+    service = frame and frame.f_locals["self"]
+    is_new = service is not None and "scheduler" in vars(service) and not hasattr(service, BeatService._JOINED)
+    return BeatService(service) if is_new else None

@@ -19,6 +19,7 @@ _OWN_OPTIONS: dict[str, tuple[tuple[type, ...], str]] = {
     "token": ((str,), "a string"),
     "send_timeout": ((int, float), "a number of seconds"),
     "shared_rate_limits": ((bool,), "True or False"),
+    "beat": ((bool,), "True or False"),
 }
 # kombu itself reads the first of these. The others tune connections or redelivery on other brokers, and may stay.
 _HARMLESS_OPTION = re.compile(
@@ -56,6 +57,8 @@ class Options:
     send_timeout: float | None = None
     # Whether a task's `rate_limit` applies to all workers together.
     shared_rate_limits: bool = False
+    # Whether workers register the entries of `beat_schedule` as schedules.
+    beat: bool = True
 
     def queue(self, name: str) -> str:
         """Returns the cluster's queue for one of Celery's. All namespaces share the queues, so each adds its name."""
@@ -65,6 +68,11 @@ class Options:
 
 def handler_of(task_name: str) -> str:
     return _valid_name(task_name, _NOT_IN_HANDLERS, limits.HANDLER_MAX_LENGTH)
+
+
+def application_of(main: str) -> str:
+    """Returns the owner of an application's schedules. With the cluster's prefix, it must be a valid queue name."""
+    return _valid_name(f"celery.{main}", _NOT_IN_QUEUES, limits.QUEUE_MAX_LENGTH - len("tasks."))
 
 
 @lru_cache(maxsize=4_096)

@@ -3,12 +3,14 @@
 | The worker calls              | Meaning                                                                      |
 |-------------------------------|------------------------------------------------------------------------------|
 | `configure(options, name)`    | the first call                                                               |
+| `schedule(names, schedules)`  | the second call: register these jobs, and pass on their ticks                |
 | `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
 | `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
 | `start(lease)`                | the task goes to the pool                                                    |
 | `end(lease, outcome)`         | report this to the cluster                                                   |
 | `listen(topics, cursor)`      | pass on these broadcasts                                                     |
 | `publish(topic, data)`        | send a broadcast                                                             |
+| `sent(job, tick, outcome)`    | the response to `due`                                                        |
 | `close()`                     | the last call; without it, the helper takes the worker for dead              |
 
 | The helper calls                            | Meaning                                                        |
@@ -17,6 +19,7 @@
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
 | `heard(broadcasts, cursor)`                 | the data of broadcasts                                         |
+| `due(job, tick)`                            | a schedule has ticked: send its entry's task                   |
 | `tick()`                                    | comes several times a second                                   |
 | `log(logger, level, text)`, `failed(text)`  | a log record; the cluster has rejected the worker              |
 """

@@ -13,6 +13,7 @@ from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
 from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes
+from raftsched.celery.beat import sends, service
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.messages import Message
@@ -59,8 +60,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if self.connection.is_broadcast(exchange):
             self._broadcast(message, exchange, routing_key)
             return
+        sends.guard.get()()
         if _REQUEST_ID not in properties:
-            properties |= {_REQUEST_ID: uuid.uuid4().hex, revokes.SENT_PROPERTY: int(time.time())}
+            properties |= {_REQUEST_ID: sends.next_request_id(), revokes.SENT_PROPERTY: int(time.time())}
         stored = message | {"properties": {name: one for name, one in properties.items() if name != _REQUEST_ID}}
         for number, queue in enumerate(self._route(exchange, routing_key)):
             self.connection.broker.send(stored, queue, f"{properties[_REQUEST_ID]}/{number}")
@@ -168,6 +170,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.consumers: dict[str, Consumer] = {}
         # Set on the main connection of a Celery worker. Only that connection can consume jobs.
         self.feed: Feed | None = None
+        service.join_running_beat()
 
     def driver_version(self) -> str:
         return VERSION
@@ -256,3 +259,4 @@ def _revoked_by(message: Message) -> list[object]:
 # With the alias, a URL alone is enough for `inspect conf`, and for the target of `celery migrate`.
 TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
 bootstep.install()
+service.install()

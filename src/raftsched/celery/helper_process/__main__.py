@@ -12,11 +12,12 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from raftsched.celery.beat.ticks import DeclaringWorker, Ticks
 from raftsched.celery.helper_process.leases import Leases
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.relay import Relay
 from raftsched.celery.options import Options
-from raftsched.client import Client, RaftschedError, TlsFiles, Worker
+from raftsched.client import Client, RaftschedError, TlsFiles
 
 _TICK_S = 0.25
 # The timeout of one call. Calls that must not be lost are repeated.
@@ -52,7 +53,7 @@ async def serve(connection: socket.socket, worker_pid: int) -> None:
 
 async def _serve_configured(parent: Parent, options: Options, name: str) -> None:
     credentials = None if options.tls_files is None else TlsFiles(*options.tls_files)
-    worker = Worker(
+    worker = DeclaringWorker(
         options.addresses,
         name=name,
         namespace=options.namespace,
@@ -65,9 +66,9 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
     async with Client(
         options.addresses, options.namespace, timeout_s=_CALL_TIMEOUT_S, credentials=credentials, token=options.token
     ) as client:
-        leases, relay = Leases(parent, worker, client), Relay(parent, client)
-        parent.dispatch_to(leases, relay)
-        duties = [asyncio.create_task(duty) for duty in (leases.run(), relay.run())]
+        leases, relay, ticks = Leases(parent, worker, client), Relay(parent, client), Ticks(parent.call, worker)
+        parent.dispatch_to(leases, relay, ticks)
+        duties = [asyncio.create_task(duty) for duty in (leases.run(), relay.run(), ticks.run())]
         try:
             awaited: list[asyncio.Future[Any]] = [parent.ended, *duties]
             while parent.is_alive():
@@ -78,6 +79,7 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
                         duty.result()
             leases.stop()
             relay.stop()
+            ticks.stop()
             await asyncio.gather(*duties)
         finally:
             for duty in duties:

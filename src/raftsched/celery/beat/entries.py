@@ -1,0 +1,72 @@
+"""Reads a worker's `beat_schedule`, and sends the task of an entry whose schedule has ticked."""
+
+import logging
+import uuid
+from collections.abc import Mapping
+from typing import Any
+
+from celery import Celery
+
+from raftsched.celery import internals
+from raftsched.celery.beat import sends
+from raftsched.celery.beat.names import Names
+from raftsched.celery.beat.translation import NeedsBeat, timing_of
+from raftsched.celery.internals import BeatEntry
+from raftsched.celery.options import Options
+from raftsched.celery.protocol import End, Outcome
+from raftsched.client import JobSpec
+
+logger = logging.getLogger(__name__)
+
+
+class PlainEntries:
+    """The entries that a worker registers, as they are at its start.
+
+    Their jobs keep the default policies. After an outage only the latest tick runs, and a tick that waits for a worker
+    stands for the later ones too. So an entry catches up once, as it does in beat.
+    """
+
+    def __init__(self, app: Celery, options: Options) -> None:
+        self._app = app
+        self.names = Names(app.main, options)
+        # The jobs and the entries, by the name of the job.
+        self.schedules: dict[str, JobSpec] = {}
+        self._entries: dict[str, BeatEntry] = {}
+        # Why each of the other entries needs beat, by the entry's name.
+        self.left_to_beat: dict[str, str] = {}
+        if options.beat and internals.is_default_scheduler(app.conf.beat_scheduler):
+            for name, fields in internals.beat_schedule(app).items():
+                try:
+                    self._add(str(name), fields)
+                except NeedsBeat as reason:
+                    self.left_to_beat[name] = str(reason)
+
+    def _add(self, name: str, fields: Mapping[str, Any]) -> None:
+        if " at 0x" in name:
+            # `add_periodic_task` has derived the name from the arguments. Each worker would register another schedule.
+            raise NeedsBeat("its name has the address of an object: pass a name")
+        try:
+            entry = internals.beat_entry(self._app, name, fields)
+        except Exception as error:
+            # Another scheduler, which only beat's command line names, may know further keys.
+            raise NeedsBeat(f"the default scheduler cannot read it: {error!r}") from error
+        if fields.get("last_run_at") is not None:
+            raise NeedsBeat("it sets last_run_at")
+        job = self.names.schedule(name)
+        about = {"entry": name, "task": str(entry.task)}
+        self.schedules[job] = JobSpec(job, name=job, queue=self.names.queue, payload=about, **timing_of(entry.schedule))
+        self._entries[job] = entry
+
+    def warn(self) -> None:
+        for name, reason in self.left_to_beat.items():
+            logger.warning("the entry %r of beat_schedule runs only while `celery beat` does, because %s", name, reason)
+
+    def send(self, job: str, tick: str) -> Outcome:
+        """Sends an entry's task. A repeat of the tick, on any worker, has the same task id and makes no second job."""
+        task_id = str(uuid.uuid5(uuid.NAMESPACE_URL, f"{job}/{tick}"))
+        try:
+            with sends.repeatable(task_id):
+                internals.send_entry(self._app, self._entries[job], task_id)
+        except Exception as error:  # noqa: BLE001 - Celery has logged it, and the tick fails with it
+            return internals.failure(End.RETRIED, error)
+        return Outcome(End.SUCCEEDED, f"sent {task_id}")

@@ -1,0 +1,21 @@
+"""The names under which an application's periodic tasks appear in the cluster."""
+
+from raftsched.celery.options import Options, application_of, handler_of
+
+# The queue of ticks and of beat's lease. It is apart from the tasks' queues, so that a backlog delays no tick.
+_QUEUE = "celery.beat"
+
+
+class Names:
+    """`main` is the name that the application has passed to `Celery`. It tells applications in a namespace apart."""
+
+    def __init__(self, main: str | None, options: Options) -> None:
+        self._main = main or "celery"
+        self.queue = options.queue(_QUEUE)
+        # The owner of the schedules.
+        self.application = application_of(self._main)
+        self.lease_handler = handler_of(f"beat-lease:{self._main}")
+
+    def schedule(self, entry_name: str) -> str:
+        """Returns the name of an entry's job. It is its handler too, so only workers with that entry get ticks."""
+        return handler_of(f"beat:{self._main}:{entry_name}")

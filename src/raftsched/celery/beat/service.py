@@ -1,0 +1,157 @@
+"""Makes the stock `celery beat` run only while it holds its application's lease.
+
+Beat usually imports the transport for its banner, and so waits for the lease before its scheduler loads. With `--quiet`
+the import happens only within its first send, so each new connection also looks for a beat among its callers.
+
+No check can prevent a send by a process that freezes just after that check. So a send's request id is derived from the
+entry's last run. If the next holder loads the same state and repeats the send, the cluster creates no second job.
+"""
+
+import logging
+import time
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.celery import internals
+from raftsched.celery.beat import sends
+from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.beat.names import Names
+from raftsched.celery.broker import Broker, BrokerUnavailable
+from raftsched.celery.internals import BeatEntry, BeatService
+from raftsched.client.messages.failure_reports import causes_of
+
+logger = logging.getLogger(__name__)
+
+# A scheduler that has loaded without the lease may go on if it gets the lease within this time.
+_FIRST_WAIT_S = 5.0
+_PAUSE_S = 0.5
+_MAX_REMEMBERED = 10_000
+# No term has this number.
+_OUTDATED = -1
+
+
+class LeaseLost(Exception):
+    """This beat may not send, because another one may hold the lease."""
+
+
+def install() -> None:
+    internals.before_beat_starts(_join)
+
+
+def join_running_beat() -> None:
+    if (service := internals.calling_beat()) is not None:
+        _join(service)
+
+
+def _join(service: BeatService) -> None:
+    with service.app.connection_for_write() as connection:
+        broker = getattr(connection.transport, "broker", None)
+    if isinstance(broker, Broker):
+        LeasedBeat(service, broker).begin()
+
+
+class LeasedBeat:
+    """Guards one beat's scheduler. Only beat's own thread uses it.
+
+    Invariant: a scheduler sends only in the term in which it has loaded its state. Another holder may have changed that
+    state between two terms, so each term gets a new scheduler.
+    """
+
+    def __init__(self, service: BeatService, broker: Broker) -> None:
+        # The import is late because it loads gRPC, which a worker's process must not have when it forks.
+        from raftsched.celery.beat.lease import BeatLease
+
+        self._service, self._broker = service, broker
+        self._names = Names(service.app.main, broker.options)
+        self._lease = BeatLease(broker.options, self._names, service.scheduler_name)
+        # The scheduler's term; None if it has loaded before this object existed, until `_is_current` has decided.
+        self._term: int | None = None
+        # The identity of this scheduler's latest send, by the entry's name.
+        self._sent: dict[str, str] = {}
+
+    def begin(self) -> None:
+        sends.guard.set(self._require_lease)
+        self._service.after_end(self._end)
+        if self._service.is_loaded:
+            self._service.intercept(self._tick, self._send)
+        else:
+            self._load()
+        if not internals.is_default_scheduler(self._service.scheduler_name):
+            self._warn_of_schedules()
+
+    def _warn_of_schedules(self) -> None:
+        if schedules := PlainEntries(self._service.app, self._broker.options).schedules:
+            message = "workers send %s, whatever this scheduler stores about them. To prevent that, set beat_scheduler"
+            logger.warning(message, ", ".join(schedules))
+
+    def _end(self) -> None:
+        self._term = _OUTDATED
+        sends.guard.set(lambda: None)
+        self._lease.close()
+
+    def _load(self) -> bool:
+        """Waits for the lease, and loads a scheduler. Returns False if beat is stopped meanwhile."""
+        self._service.unload()
+        logger.info("beat waits for its lease")
+        while (term := self._lease.wait(_PAUSE_S)) is None:
+            if self._service.is_stopping:
+                return False
+        logger.info("beat holds its lease")
+        self._term, self._sent = term, {}
+        self._service.load()
+        self._service.intercept(self._tick, self._send)
+        return True
+
+    def _is_current(self) -> bool:
+        if self._term is None:
+            self._term = self._lease.wait(_FIRST_WAIT_S) or _OUTDATED
+        if self._term != self._lease.term:
+            self._term = _OUTDATED
+        return self._term != _OUTDATED
+
+    def _require_lease(self) -> None:
+        if not self._is_current():
+            raise LeaseLost(LeaseLost.__doc__)
+
+    def _tick(self, tick: Callable[..., float], *args: Any, **kwargs: Any) -> float:
+        """Returns for how long beat may sleep."""
+        try:
+            self._require_lease()
+            return tick(*args, **kwargs)
+        except LeaseLost:
+            logger.warning("beat sends nothing until it holds its lease")
+        if self._load():
+            self._service.announce()
+        return 0.0
+
+    def _send(self, apply_async: Callable[..., Any], entry: BeatEntry, *args: Any, **kwargs: Any) -> Any:
+        """Tries for as long as the term lasts. After that, the entry stays due for the next holder."""
+        identity = self._identity(entry)
+        while self._is_current():
+            try:
+                if self._broker.has_schedule(job := self._names.schedule(entry.name)):
+                    logger.info("beat leaves the entry %r to the cluster's schedule %s", entry.name, job)
+                    return None
+                with sends.repeatable(identity):
+                    result = apply_async(entry, *args, **kwargs)
+            except Exception as error:
+                if not any(isinstance(one, BrokerUnavailable | LeaseLost) for one in (error, *causes_of(error))):
+                    raise
+                logger.debug("beat has not sent the entry %r: %s", entry.name, error)
+                time.sleep(_PAUSE_S)
+            else:
+                self._service.save()
+                return result
+        self._service.take_back(entry)
+        return None
+
+    def _identity(self, entry: BeatEntry) -> str:
+        """A scheduler that does not advance `last_run_at` would lose its sends, so a repeat here gets a random one."""
+        last_run = entry.last_run_at and entry.last_run_at.timestamp()
+        identity = uuid.uuid5(uuid.NAMESPACE_URL, f"{self._names.schedule(entry.name)}/after/{last_run}").hex
+        is_repeat = self._sent.pop(entry.name, None) == identity
+        self._sent[entry.name] = identity
+        if len(self._sent) > _MAX_REMEMBERED:
+            del self._sent[next(iter(self._sent))]
+        return uuid.uuid4().hex if is_repeat else identity

@@ -1,0 +1,110 @@
+"""Keeps a Celery worker's schedules registered, and passes their ticks to it. It runs in the helper process."""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from raftsched.celery.beat.names import Names
+from raftsched.celery.protocol import End, Outcome
+from raftsched.client import Context, JobSpec, RaftschedError, Snooze, Worker
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
+from raftsched.client.tasks.schedules import DENIED_ROUND_S, Registrar
+
+logger = logging.getLogger(__name__)
+
+# A Celery worker that has not sent a tick's task after this long is blocked, as the solo pool is by any task.
+_PATIENCE_S = 0.5
+
+
+class DeclaringWorker(Worker):
+    """A Worker whose session declares schedules that are not those of its own tasks. Set `declared` before it serves.
+
+    A Celery worker without entries declares that too, so that the cluster removes those of its earlier versions.
+    """
+
+    declared: Registrar | None = None
+
+    def _registrar(self) -> Registrar:
+        return self.declared or super()._registrar()
+
+
+class _Question(NamedTuple):
+    """A tick that was passed to the Celery worker."""
+
+    tick: str
+    outcome: asyncio.Future[Outcome]
+
+
+class Ticks:
+    """Takes ticks one at a time, in a session of their own, so that they need none of the pool's slots.
+
+    Only the event loop uses it. Invariant: that session is paused only while the Celery worker owes a call of `sent`.
+    """
+
+    def __init__(self, call_parent: Callable[..., None], declaring: DeclaringWorker) -> None:
+        self._call_parent = call_parent
+        self._declaring = declaring
+        self._worker = Worker(
+            declaring.addresses,
+            name=f"{declaring.name} (ticks)",
+            namespace=declaring.namespace,
+            credentials=declaring.credentials,
+            token=declaring.token,
+            concurrency=1,
+            prefetch_limit=1,
+            keep_output=False,
+            grace=2 * _PATIENCE_S,
+        )
+        # The latest unreported tick of each schedule. If a blocked worker gets its tick back, the outcome is here.
+        self._questions: dict[str, _Question] = {}
+        # Set when the Celery worker names a schedule, or ends.
+        self._may_begin = asyncio.Event()
+        self._stopping = asyncio.Event()
+
+    async def run(self) -> None:
+        """A refusal does not end the Celery worker, which can still run tasks. Its grant may be extended meanwhile."""
+        await self._may_begin.wait()
+        while not self._stopping.is_set():
+            try:
+                await self._worker.serve()
+            except RaftschedError as error:
+                advice = "allow it the queue %s, or set the transport option beat to False"
+                logger.error(f"this worker sends no periodic tasks: {advice} (%s)", *self._worker.queues, error)
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._stopping.wait(), DENIED_ROUND_S)
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self._may_begin.set()
+        self._worker.stop()
+
+    def on_schedule(self, names: Names, schedules: Mapping[str, JobSpec]) -> None:
+        self._declaring.declared = Registrar(schedules, names.application, is_unique=True)
+        self._worker.queues = (names.queue,)
+        for name in schedules:
+            self._worker.handler(name)(self._pass_on)
+            self._may_begin.set()
+
+    def on_sent(self, job: str, tick: str, outcome: Outcome) -> None:
+        question = self._questions.get(job)
+        if question is not None and question.tick == tick and not question.outcome.done():
+            question.outcome.set_result(outcome)
+        self._worker.reconfigure(concurrency=1)
+
+    async def _pass_on(self, context: Context) -> str:
+        job, tick = context.handler, context.idempotency_key
+        question = self._questions.get(job)
+        if question is None or question.tick != tick:
+            question = self._questions[job] = _Question(tick, asyncio.get_running_loop().create_future())
+            self._call_parent("due", job, tick)
+        await asyncio.wait([question.outcome], timeout=_PATIENCE_S)
+        if not question.outcome.done():
+            self._worker.reconfigure(concurrency=0)
+            raise Snooze(0, "the Celery worker is blocked, so another one gets the tick")
+        del self._questions[job]
+        outcome = question.outcome.result()
+        if outcome.end is not End.SUCCEEDED:
+            raise ReportedFailure(Report(truncate(outcome.text), classes=outcome.classes))
+        return outcome.text

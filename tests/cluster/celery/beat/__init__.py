@@ -1,0 +1,1 @@
+"""Periodic tasks, with real workers and real beat processes."""

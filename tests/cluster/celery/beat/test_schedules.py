@@ -1,0 +1,171 @@
+"""Plain entries, which workers register as schedules."""
+
+import itertools
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from celery.beat import BeatLazyFunc
+from celery.schedules import crontab, schedule
+
+from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.options import Options
+from raftsched.celery.protocol import End
+from raftsched.client import ExecutionState, JobState, Role, SyncClient, TlsFiles
+from tests.cluster.celery.beat.support import (
+    every,
+    senders,
+    sent,
+    settled_ticks,
+    start_beat,
+    ticks,
+    use_django,
+    wait_logged,
+)
+from tests.cluster.celery.conftest import NewShop
+from tests.cluster.celery.shop import Shop
+from tests.cluster.harness import Cluster
+from tests.waiting import until
+
+
+def test_a_schedule_on_two_machines_and_a_leftover_beat_sends_one_task_for_each_tick(
+    new_shop: NewShop, node: Cluster
+) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "plain") | every(0.9, "fast"))
+    # The solo worker is blocked, and the other has no free slot.
+    held = [f"held{number}" for number in range(3)]
+    for name in held:
+        shop.send("hold", name, priority=9)
+    workers = [shop.start_worker(f"--pool={pool}", waits=False) for pool in ("solo", "threads")]
+    shop.wait_started(*held)
+    until(lambda: ticks(shop, "plain"))
+    beat = start_beat(shop)
+    wait_logged(beat, "leaves the entry 'plain'")
+    until(lambda: len(sent(shop, "plain")) >= 5 and sent(shop, "fast"))
+    shop.release(*held)
+
+    count = len(settled_ticks(shop, "plain", 5))
+    shop.wait_started("plain", times=count)
+    assert len({headers["id"] for headers in sent(shop, "plain")}) == len(sent(shop, "plain")) == count
+    assert set(senders(shop, "plain")) <= {worker.pid for worker in workers}
+    assert set(senders(shop, "fast")) == {beat.pid}
+    wait_logged(workers[0], "the entry 'fast' of beat_schedule runs only while `celery beat` does")
+
+
+def test_a_repeated_tick_sends_once_although_its_message_differs(shop: Shop) -> None:
+    counter = BeatLazyFunc(next, itertools.count())
+    options = {"expires": 60, "queue": "reports", "priority": 3}
+    shop.app.conf.beat_schedule = {
+        "lazy": {"task": "elsewhere.report", "schedule": 60, "args": ["lazy", counter], "options": options},
+        "broken": {"task": "shop.note", "schedule": 60, "kwargs": {"unknown": 1}},
+    }
+    entries = PlainEntries(shop.app, Options(()))
+    first, repeat, second = (entries.send("beat:shop:lazy", tick) for tick in ("7@1000", "7@1000", "7@2000"))
+    assert first == repeat
+    assert [(f"sent {one['id']}", one["argsrepr"]) for one in sent(shop, "lazy")] == [
+        (first.text, "['lazy', 0]"),
+        (second.text, "['lazy', 2]"),
+    ]
+    (job,) = shop.jobs(first.text.removeprefix("sent "))
+    assert (job.handler, job.queue, job.priority) == ("elsewhere.report", f"{shop.namespace}.reports", 3)
+    failed = entries.send("beat:shop:broken", "8@1000")
+    assert (failed.end, failed.classes[0]) == (End.RETRIED, "TypeError")
+
+
+def test_the_cluster_accepts_every_form_of_translation(shop: Shop) -> None:
+    """A refused schedule would end the worker at its start."""
+    shop.app.conf.update(timezone="Asia/Kathmandu", beat_cron_starting_deadline=0)
+    rarest = crontab(day_of_week="mon", day_of_month=29, month_of_year=2)
+    forms = [rarest, crontab("*/5", "9-17"), 1.0005, schedule(7_200, relative=True), schedule(86_400, relative=True)]
+    for number, form in enumerate(forms):
+        shop.app.add_periodic_task(form, shop.call("note", f"né {number}"))
+    jobs = PlainEntries(shop.app, Options((), shop.namespace)).schedules.values()
+    assert len(shop.client.create_many(jobs)) == len(forms)
+    for job in jobs:
+        shop.client.cancel(job.handler)
+
+
+@pytest.mark.soak
+def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "old", "kept"))
+    worker = shop.start_worker("--pool=solo")
+    shop.wait_started("old", "kept")
+    assert worker.terminate() == 0
+    job = shop.client.get("beat:shop:kept")
+    until(lambda: sum(one.count for one in shop.client.skipped(job.id)) >= 4, "ticks pass without a worker")
+    assert sum(one.state is not ExecutionState.SUCCEEDED for one in ticks(shop, "kept")) == 1
+
+    shop.settings["beat_schedule"] = every(1, "kept")
+    shop.start_worker("--pool=solo")
+    ended = (JobState.CANCELLED, JobState.COMPLETED)
+    until(lambda: shop.client.get("beat:shop:old").state in ended, "the removed entry's schedule ends", 60)
+    assert len(settled_ticks(shop, "kept", 3)) == len(sent(shop, "kept"))
+
+
+@pytest.mark.soak
+def test_a_lone_solo_worker_sends_between_its_tasks(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "plain"))
+    for number in range(60):
+        shop.send("note", f"slow{number}", 1.5)
+    shop.start_worker("--pool=solo")
+    assert len(settled_ticks(shop, "plain", 4)) == len(sent(shop, "plain"))
+    assert shop.starts["slow59"] == 0
+
+
+@pytest.mark.soak
+def test_beat_takes_over_once_workers_no_longer_register(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "plain"))
+    worker = shop.start_worker()
+    shop.wait_started("plain")
+    assert worker.terminate() == 0
+    shop.settings["broker_transport_options"]["beat"] = False
+    shop.start_worker()
+    beat = start_beat(shop)
+    until(lambda: senders(shop, "plain")[-1] == beat.pid, "beat sends the entry", 60)
+
+
+@pytest.mark.soak
+def test_a_scheduler_on_the_command_line_leaves_the_plain_entries_to_workers(
+    new_shop: NewShop, node: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop = new_shop(node, beat_schedule=every(1, "plain") | every(0.5, "fast"))
+    worker = shop.start_worker()
+    shop.wait_started("plain")
+    use_django(shop, monkeypatch)
+    beat = start_beat(shop, "-S", "django")
+    wait_logged(beat, "set beat_scheduler")
+    wait_logged(beat, "leaves the entry 'plain'", times=3)
+    assert (set(senders(shop, "plain")), set(senders(shop, "fast"))) == ({worker.pid}, {beat.pid})
+    wait_logged(start_beat(shop), "stop the wrong one")
+
+
+@pytest.mark.soak
+def test_the_role_application_needs_the_queue_of_ticks(new_shop: NewShop, tmp_path: Path) -> None:
+    with closing(Cluster(tmp_path / "cluster", nodes=1, protected=True)) as cluster:
+        protection = cluster.start().protection
+        assert protection is not None
+        access = {"credentials": TlsFiles(protection.authority), "token": protection.admin_token}
+
+        def shop_with(name: str, *queues: str) -> Shop:
+            with SyncClient(list(cluster.addresses.values()), **access) as admin:
+                token = admin.create_token(name, Role.APPLICATION, namespace=name, queues=queues).token
+            return new_shop(
+                cluster,
+                {"namespace": name, "token": token},
+                broker_use_ssl={"ca_certs": str(protection.authority)},
+                beat_schedule=every(1, "plain") | every(0.5, "fast"),
+            )
+
+        allowed = shop_with("a", "a.celery", "a.celery.beat")
+        allowed.start_worker()
+        start_beat(allowed)
+        allowed.wait_started("plain", "fast", times=2)
+
+        denied = shop_with("b", "b.celery")
+        wait_logged(denied.start_worker(), "allow it the queue b.celery.beat")
+        denied.send("note", "task", ignore_result=True)
+        denied.wait_started("task")
+        beat = start_beat(denied)
+        until(lambda: not beat.alive)
+        assert beat.exit_code
+        assert "b.celery.beat" in beat.tail()
