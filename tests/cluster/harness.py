@@ -16,7 +16,7 @@ from tests.cluster.links import Links
 from tests.cluster.namespaces import Namespaces
 from tests.cluster.processes import Process, free_ports, now_ms
 from tests.cluster.protection import Protection
-from tests.cluster.run_log import DIRECTORY_VARIABLE, read_runs
+from tests.cluster.run_log import DIRECTORY_VARIABLE, RunReader
 from tests.waiting import until
 
 WORKER_APP = "tests.cluster.handlers:app"
@@ -65,6 +65,7 @@ class Cluster:
         self._machines = dict(machines or {})
         self.runs_directory = directory / "runs"
         self.runs_directory.mkdir(parents=True)
+        self._run_reader = RunReader(self.runs_directory)
         numbers = range(1, nodes + 1)
         self._namespaces = Namespaces(numbers) if namespaces else None
         if self._namespaces is None:
@@ -310,7 +311,7 @@ class Cluster:
         until(drained, "nothing is ready or leased", deadline_s)
 
     def runs(self) -> list[Run]:
-        return list(read_runs(self.runs_directory))
+        return self._run_reader.read()
 
     def logs(self) -> Iterator[str]:
         """Yields the end of each process's log, for the report of a failed test."""

@@ -6,7 +6,10 @@ survives kill -9.
 
 import json
 import os
-from collections.abc import Iterator
+import threading
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -40,13 +43,31 @@ class RunLog:
         os.write(self._file, json.dumps(line).encode() + b"\n")
 
 
-def read_runs(directory: Path) -> Iterator[Run]:
-    """Yields every run that is logged in the directory, including the runs that never ended."""
-    for path in sorted(directory.glob("*.runs")):
-        calls: dict[int, dict[str, Any]] = {}
-        # Text after the last newline is ignored, because a reader may see half of an append that is in progress.
-        lines = path.read_text().split("\n")[:-1]
-        for fields in json.loads(f"[{','.join(lines)}]"):
-            calls.setdefault(fields.pop("call"), {"ended_ms": None, "succeeded": False}).update(fields)
-        for fields in calls.values():
-            yield Run(**fields)
+class RunReader:
+    """Reads the run logs of a directory. Tests poll it, so it parses each line only once."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._lock = threading.Lock()
+        # For each file: the length that has been parsed, and the runs by their call numbers.
+        self._parsed_bytes: dict[Path, int] = defaultdict(int)
+        self._runs: dict[Path, dict[int, Run]] = defaultdict(dict)
+
+    def read(self) -> list[Run]:
+        """Returns every run that is logged, including the runs that never ended."""
+        with self._lock:
+            return [run for path in sorted(self._directory.glob("*.runs")) for run in self._read_file(path)]
+
+    def _read_file(self, path: Path) -> Iterable[Run]:
+        with path.open("rb") as file:
+            file.seek(self._parsed_bytes[path])
+            # Text after the last newline is left for later, because a reader may see half of an append.
+            lines = file.read().split(b"\n")[:-1]
+        self._parsed_bytes[path] += sum(map(len, lines)) + len(lines)
+        runs = self._runs[path]
+        for fields in json.loads(b"[%s]" % b",".join(lines)):
+            if run := runs.get(call := fields.pop("call")):
+                runs[call] = replace(run, **fields)
+            else:
+                runs[call] = Run(**{"ended_ms": None, "succeeded": False, **fields})
+        return runs.values()
