@@ -3,6 +3,7 @@
 An execution's row is cached in two parts: its fixed-size *record*, and its optional *tail* with the latest error.
 """
 
+import mmap
 from collections.abc import Collection
 
 import numpy as np
@@ -39,7 +40,8 @@ class ExecutionCache:
         # About how many ids the backlog spans.
         self._id_spread = 0
         # A Bloom filter for the ids in `_tails`, indexed by an id's low bits. It saves most lookups in that dict.
-        self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
+        # A private mapping is zeroed page by page at first use. `np.zeros` may clear the whole MiB at once.
+        self._may_have_tail = np.frombuffer(mmap.mmap(-1, _FILTER_MASK + 1, access=mmap.ACCESS_COPY), np.bool_)
 
     def fit(self, backlog: int, newest: int) -> None:
         """Sizes the cache for this many ready and leased executions, of which none has an id above `newest`."""
