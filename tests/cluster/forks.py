@@ -1,8 +1,7 @@
-"""Starts nodes and workers by forking a process that has already imported them, because imports dominate a node's
-start.
+"""Starts nodes, workers and scripts by forking a process that has imported their code, since imports dominate a start.
 
-`python -m tests.cluster.forks node|worker` is that fork server. It reads one JSON request a line, and writes one line
-in response. It must also run in the environments of earlier releases.
+`python -m tests.cluster.forks node|worker|script` is that fork server. It reads one JSON request a line, and writes one
+line in response. It must also run in the environments of earlier releases.
 """
 
 import atexit
@@ -21,6 +20,8 @@ from pathlib import Path
 from typing import Any
 
 MAIN = "raftsched.cli.main"
+# The programs of the conformance suite. They import only the SDK and the standard library.
+_SCRIPTS = Path(__file__).parents[1] / "conformance" / "programs"
 # The loader and the interpreter read these variables when a program starts, so a fork would ignore them.
 _READ_AT_START = ("LD_", "PYTHON", "GRPC_")
 
@@ -29,9 +30,16 @@ def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Whether a fork can replace this command. Only tests fork, because benchmarks measure start time and memory."""
     return (
         "pytest" in sys.modules
-        and list(_split(command)[1][1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"])
+        and bool(_kind(_split(command)[1]))
         and not any(name.startswith(_READ_AT_START) for name in environment)
     )
+
+
+def _kind(command: Sequence[str]) -> str:
+    """Returns the kind of server that can run the command, or "" if there is none."""
+    if list(command[1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"]):
+        return command[3]
+    return "script" if command[0] == sys.executable and command[1:] and Path(command[1]).parent == _SCRIPTS else ""
 
 
 def _split(command: Sequence[str]) -> tuple[str, Sequence[str]]:
@@ -40,17 +48,19 @@ def _split(command: Sequence[str]) -> tuple[str, Sequence[str]]:
 
 
 class Fork:
-    """A forked node or worker in a new Unix session. Has the part of Popen's interface that `Process` uses."""
+    """A forked program in a new Unix session. Has the part of Popen's interface that `Process` uses."""
 
     def __init__(
-        self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], log_path: Path
+        self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], streams: Sequence[object]
     ) -> None:
-        network, (python, _, _, *arguments) = _split(command)
+        """`streams` has the paths of stdin, stdout and stderr. The fork has opened them when this returns."""
+        network, command = _split(command)
+        python, kind = command[0], _kind(command)
         # Forks inherit their parent's hash seed. Each node gets a separate parent, because equal seeds would hide code
-        # that depends on the iteration order of a set.
-        self._parent = _parent(python, cwd, arguments[0], name if arguments[0] == "node" else "")
+        # that depends on the iteration order of a set. The code of an earlier release cannot acquire such a bug.
+        self._parent = _parent(python, cwd, kind, name if kind == "node" and python == sys.executable else "")
         self.pid: int = self._parent.call(
-            arguments=arguments, environment=environment, log=str(log_path), network=network
+            arguments=command[1:], environment=environment, streams=list(map(str, streams)), network=network
         )
         self.returncode: int | None = None
 
@@ -87,14 +97,19 @@ def _parent(python: str, cwd: Path, kind: str, _name: str) -> _Parent:
 
 
 def _load(kind: str) -> None:
-    """Imports the code of `raftsched node` or `raftsched worker`."""
+    """Imports the code of `raftsched node`, of `raftsched worker`, or of a script."""
     # Collections would take a quarter of the time, and free little.
     gc.disable()
-    importlib.import_module(MAIN).main.commands.get(kind)
+    if kind == "script":
+        importlib.import_module("raftsched.client")
+    else:
+        importlib.import_module(MAIN).main.commands.get(kind)
+        # Each fork runs the MAIN module again as `__main__`, and runpy warns if it is already imported.
+        del sys.modules[MAIN]
     if kind == "node":
         importlib.import_module("raftsched.api.run")
-    # Each fork runs the MAIN module again as `__main__`, and runpy warns if it is already imported.
-    del sys.modules[MAIN]
+        # A node bundles the dashboard when it starts, and caches the result. Some earlier releases lack the function.
+        getattr(sys.modules.get("raftsched.api.http.dashboard"), "_files", dict)()
     # A garbage collection in a fork would write to all imported objects, and so copy their memory pages.
     gc.freeze()
     gc.enable()
@@ -110,15 +125,16 @@ def _serve() -> dict[str, Any] | None:
         elif os.fork() == 0:
             # The fork responds, not the parent, so that its process group exists before a test signals it.
             os.setsid()
-            print(os.getpid(), flush=True)
+            stdin, *outputs = request.pop("streams")
+            with open(stdin, "rb") as first, open(outputs[0], "ab") as second, open(outputs[1], "ab") as third:
+                print(os.getpid(), flush=True)
+                for descriptor, file in enumerate((first, second, third)):
+                    os.dup2(file.fileno(), descriptor)
             return request
     return None
 
 
-def _run_command(arguments: list[str], environment: dict[str, str], log: str, network: str) -> None:
-    with open(os.devnull) as nothing, open(log, "ab") as output:
-        for descriptor, file in enumerate((nothing, output, output)):
-            os.dup2(file.fileno(), descriptor)
+def _run_command(arguments: list[str], environment: dict[str, str], network: str) -> None:
     if network:
         with open(f"/var/run/netns/{network}") as namespace:
             # Python has os.setns from 3.12 on.
@@ -126,8 +142,12 @@ def _run_command(arguments: list[str], environment: dict[str, str], log: str, ne
                 raise OSError(ctypes.get_errno(), f"cannot enter the network namespace {network}")
     os.environ.clear()
     os.environ.update(environment)
-    sys.argv[1:] = arguments
-    runpy.run_module(MAIN, run_name="__main__", alter_sys=True)
+    if arguments[0] == "-m":
+        sys.argv[1:] = arguments[2:]
+        runpy.run_module(MAIN, run_name="__main__", alter_sys=True)
+    else:
+        sys.argv[:], sys.path[0] = arguments, str(Path(arguments[0]).parent)
+        runpy.run_path(arguments[0], run_name="__main__")
 
 
 if __name__ == "__main__":

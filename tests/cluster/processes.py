@@ -107,7 +107,7 @@ class Process:
         environment = {**os.environ, **self._environment}
         with self.log_path.open("ab") as log:
             if can_fork(self.command, self._environment):
-                self._popen = Fork(self.name, self.command, ROOT, environment, self.log_path)
+                self._popen = Fork(self.name, self.command, ROOT, environment, (os.devnull, log.name, log.name))
                 return
             self._popen = subprocess.Popen(
                 self.command,

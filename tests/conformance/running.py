@@ -4,19 +4,21 @@ import asyncio
 import contextlib
 import json
 import os
-import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
+from subprocess import PIPE
 
+from tests.cluster.forks import can_fork
+from tests.conformance.forked import ForkedProcess
 from tests.waiting import DEADLINE_S, eventually
 
 _MAX_LINE_BYTES = 1 << 20
 
 
 class Program:
-    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
+    def __init__(self, process: asyncio.subprocess.Process | ForkedProcess, log: Path) -> None:
         self._log = log
         self.process = process
         self.lines: list[str] = []
@@ -61,9 +63,13 @@ async def running(command: Sequence[str], nodes: Sequence[str], **variables: str
     environment.pop("NODE_EXTRA_CA_CERTS", None)
     environment |= {"RAFTSCHED_NODES": ", ".join(nodes), **variables}
     with tempfile.NamedTemporaryFile() as log:
-        process = await asyncio.create_subprocess_exec(
-            *command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, limit=_MAX_LINE_BYTES
-        )
+        process: asyncio.subprocess.Process | ForkedProcess
+        if can_fork(command, variables):
+            process = await ForkedProcess.start(command, environment, log.name, _MAX_LINE_BYTES)
+        else:
+            process = await asyncio.create_subprocess_exec(
+                *command, env=environment, stdin=PIPE, stdout=PIPE, stderr=log, limit=_MAX_LINE_BYTES
+            )
         program = Program(process, Path(log.name))
         try:
             yield program

@@ -1,8 +1,8 @@
 """Workers cope with handlers that compute, block, hang or change their payload, and report their errors safely."""
 
 import asyncio
-import os
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -96,8 +96,8 @@ async def test_no_handler_begins_after_blocking_ones_have_outlasted_the_session(
 async def test_no_handler_begins_after_a_pause_has_outlasted_the_session(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=SHORT_TTL_MS) as cluster:
         cluster.program.process.send_signal(signal.SIGSTOP)
-        stopped = os.WSTOPPED | os.WNOHANG | os.WNOWAIT
-        await cluster.until(lambda: os.waitid(os.P_PID, cluster.program.process.pid, stopped))
+        threads = Path(f"/proc/{cluster.program.process.pid}/task")
+        await cluster.until(lambda: all("T (stopped)" in one.read_text() for one in threads.glob("*/status")))
         entries = cluster.offer("echo", count=SLOTS)
         assert cluster.states(entries) == {"LEASED"}
         await outlast_session(cluster, entries)
