@@ -57,6 +57,8 @@ class Ticks:
             keep_output=False,
             grace=2 * _PATIENCE_S,
         )
+        # `run` logs a refusal itself. The SDK's message would say that the whole worker has stopped.
+        self._worker._is_in_run = True
         # The latest unreported tick of each schedule. If a blocked worker gets its tick back, the outcome is here.
         self._questions: dict[str, _Question] = {}
         # Set when the Celery worker names a schedule, or ends.
@@ -70,8 +72,8 @@ class Ticks:
             try:
                 await self._worker.serve()
             except RaftschedError as error:
-                advice = "allow it the queue %s, or set the transport option beat to False"
-                logger.error(f"this worker sends no periodic tasks: {advice} (%s)", *self._worker.queues, error)
+                advice = f"allow it the queue {self._worker.queues[0]}, or set the transport option beat to False"
+                logger.error("this worker sends no periodic tasks: %s (%s)", advice, error)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._stopping.wait(), DENIED_ROUND_S)
 

@@ -82,10 +82,12 @@ def _interval(schedule: Any) -> dict[str, Any]:
     if not schedule.relative:
         return {"every": round(every / _MILLISECOND) * _MILLISECOND}
     unit = next(one for one in _ROUNDING_UNITS if one <= every)
+    if every % unit:
+        raise NeedsBeat("its interval is relative and not a round number, which releases of Celery treat differently")
     if unit < _DAY:
         # Any local midnight gives the phase. It is a fixed one, so that all workers declare the same schedule.
-        return {"every": every // unit * unit, "start": datetime(2026, 1, 1, tzinfo=schedule.tz).astimezone(UTC)}
-    if every // unit > 1:
+        return {"every": every, "start": datetime(2026, 1, 1, tzinfo=schedule.tz).astimezone(UTC)}
+    if every > _DAY:
         raise NeedsBeat("its interval is relative, and counts several calendar days")
     return {"cron": "0 0 * * *", "time_zone": _zone_name(schedule)}
 

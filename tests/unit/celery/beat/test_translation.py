@@ -129,8 +129,11 @@ def test_the_runs_at_a_clock_change_are_the_documented_ones(
     assert local(islice(celery_runs(periodic, start), 4)) == in_celery
 
 
-@pytest.mark.parametrize("relative", [False, True])
-@pytest.mark.parametrize("every_s", [1, 2.5, 45, 60, 90, 420, 3_600, 9_000, 86_400, 100_000])
+@pytest.mark.parametrize(
+    ("every_s", "relative"),
+    [(every_s, False) for every_s in (1, 2.5, 90, 9_000, 100_000)]
+    + [(every_s, True) for every_s in (1, 45, 60, 420, 3_600, 7_200, 86_400)],
+)
 def test_an_interval_keeps_celerys_spacing_and_rounding(every_s: float, relative: bool) -> None:
     periodic = schedule(every_s, relative, app=app_in("Asia/Kathmandu"))
     timing = timing_of(periodic)
@@ -177,6 +180,7 @@ def test_a_subclass_without_behaviour_is_translated() -> None:
         (crontab(nowfun=datetime.now), "nowfun"),
         (crontab(minute=[]), "empty field"),
         (schedule(0.5), "between a second"),
+        (schedule(90, relative=True), "round number"),
         (schedule(7 * DAY, relative=True), "calendar days"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
