@@ -89,8 +89,8 @@ class Leases:
         # A claim cannot be undone. So a lease that returns a claimed task unstarted names a fresh key in its progress.
         key = "" if (progress := context.last_progress) is None else str(progress.value)
         try:
-            is_first, revoke = await _patiently(
-                lambda: asyncio.gather(context.claim_start_async(key), context.get_key_async(revoke_key))
+            is_first, revoke = await asyncio.gather(
+                context.claim_start_async(key), _patiently(lambda: context.get_key_async(revoke_key))
             )
         except RaftschedError as error:
             if not isinstance(error, LeaseOver):
