@@ -18,9 +18,16 @@ from raftsched.celery import internals, messages, revokes
 from raftsched.celery.helper import Helper
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options, handler_of
-from raftsched.client import Broadcast, BulkKind, Client, JobSpec, ReceivedBroadcasts, RetryPolicy
+from raftsched.client import AccessMode, Broadcast, BulkKind, Client, JobSpec, ReceivedBroadcasts, RetryPolicy
 from raftsched.client.calls.waiting import never_runs
-from raftsched.client.errors import IdempotencyConflict, InvalidField, JobNotFound, QueueNotFound, Unavailable
+from raftsched.client.errors import (
+    IdempotencyConflict,
+    InvalidField,
+    JobNotFound,
+    PermissionDenied,
+    QueueNotFound,
+    Unavailable,
+)
 from raftsched.client.tasks.connection import Calls
 from raftsched.client.tasks.sending import Origin, Outgoing
 from raftsched.client.transport.pem_files import PemFiles
@@ -72,6 +79,12 @@ class Broker:
 
     def check_connection(self) -> None:
         self._call(Client.who_am_i, is_patient=True)
+
+    def check_access(self, queue: str) -> None:
+        """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
+        identity, name = self._call(Client.who_am_i), self.options.queue(queue)
+        if identity.mode is AccessMode.ENFORCE and identity.grant and not {"*", name} & {*identity.grant.queues}:
+            raise PermissionDenied(f"The grant {identity.grant.name} lacks the queue {name}: add that queue, or '*'.")
 
     def cluster_level(self) -> int:
         return self._call(Client.status).level

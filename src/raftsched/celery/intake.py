@@ -100,6 +100,7 @@ class Intake:
         self._helper: Helper | None = None
         self._helper_started_s = 0.0
         self._hub: Any = None
+        self.is_serving = False
         # Set by the first `attach`.
         self._entries: PlainEntries
         # Every delivery is in each of these: by its delivery tag, which is its first lease; by its execution's id; and
@@ -265,7 +266,7 @@ class Intake:
 
     def _advance(self) -> None:
         """Starts and claims what the pool has room for, and tells the helper how many leases to hold."""
-        consumer, stages = self._consumer, self._stages
+        consumer, stages, self.is_serving = self._consumer, self._stages, True
         slots = internals.pool_slots(consumer)
         ahead = 0 if _wants_no_prefetch(consumer) else self._lookahead.ahead(slots)
         starting = []

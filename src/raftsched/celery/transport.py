@@ -1,5 +1,6 @@
 """The kombu transport: it routes published messages to jobs or broadcasts, and delivers messages to consumers."""
 
+import logging
 import math
 import time
 import uuid
@@ -18,8 +19,10 @@ from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, read_options
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import InvalidField, PermissionDenied
 from raftsched.version import VERSION
+
+logger = logging.getLogger(__name__)
 
 # kombu passes the same properties again when it retries a send. This one keeps the request id between the tries.
 _REQUEST_ID = "raftsched_request_id"
@@ -36,6 +39,9 @@ class Consumer(NamedTuple):
 
 class Feed(Protocol):
     """The source of a Celery worker's messages; see intake.py."""
+
+    # Whether the worker has started, and runs its main loop.
+    is_serving: bool
 
     def consumers_changed(self) -> None: ...
 
@@ -121,8 +127,16 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self, queue: str, no_ack: bool, callback: Callable[[Any], object], consumer_tag: str, **_options: object
     ) -> None:
         transport = self.connection
-        if not transport.listener.has_queue(queue):
-            refusals.check_queue_count(len({queue, *transport.job_queues}))
+        try:
+            if not transport.listener.has_queue(queue):
+                refusals.check_queue_count(len({queue, *transport.job_queues}))
+                transport.broker.check_access(queue)
+        except (InvalidField, PermissionDenied) as error:
+            if transport.feed is None or not transport.feed.is_serving:
+                raise
+            # The command `add_consumer` has replied already, and an error would end the worker.
+            logger.error("the worker cannot add the queue %s: %s", queue, error)
+            return
         transport.consumers[queue] = Consumer(self, consumer_tag, callback, no_ack)
         transport.consumers_changed()
 

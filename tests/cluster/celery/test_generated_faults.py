@@ -12,6 +12,7 @@ from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
+from tests.soak import seeds
 from tests.waiting import until
 
 POOLS = ("prefork", "threads", "gevent", "solo")
@@ -69,7 +70,7 @@ class Mix:
                 assert result.result == names
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 11))])
+@pytest.mark.parametrize("seed", seeds(1, 11))
 def test_no_task_is_lost_and_only_late_tasks_start_twice(new_shop: NewShop, cluster: Cluster, seed: int) -> None:
     choices, shop = random.Random(seed), new_shop(cluster, {"send_timeout": 60})
     mix = Mix(shop, choices)

@@ -124,8 +124,9 @@ def test_tls_and_the_role_application_are_enough(new_shop: NewShop, tmp_path: Pa
         protection = cluster.protection
         assert protection is not None
         addresses, tls = list(cluster.addresses.values()), TlsFiles(protection.authority)
+        queues = ["shop.celery", "shop.celery.beat"]
         with SyncClient(addresses, credentials=tls, token=protection.admin_token) as admin:
-            token = admin.create_token("shop", Role.APPLICATION, namespace="shop", queues=["*"]).token
+            token = admin.create_token("shop", Role.APPLICATION, namespace="shop", queues=queues).token
         settings = {"broker_use_ssl": {"ca_certs": str(protection.authority)}}
         shop = new_shop(cluster, {"namespace": "shop", "token": token}, **settings)
         revoked = shop.send("note", "revoked")
@@ -134,9 +135,12 @@ def test_tls_and_the_role_application_are_enough(new_shop: NewShop, tmp_path: Pa
         assert shop.get(shop.send("retry_once", "ada")) == 1
         shop.wait_state(revoked.id, JobState.CANCELLED)
         assert token not in str(shop.app.control.inspect([worker.name], timeout=DEADLINE_S).conf()[worker.name])
+        shop.app.control.add_consumer("other")
+        until(lambda: "lacks the queue shop.other" in worker.tail())
+        assert shop.get(shop.send("add", 1, 2)) == 3
 
         stranger = new_shop(cluster, {"namespace": "other", "token": token}, **settings)
         refused = stranger.start_worker("--pool=solo", waits=False)
         until(lambda: not refused.alive)
         assert refused.exit_code
-        assert "namespace" in refused.tail()
+        assert "PermissionDenied" in refused.tail(1_000)
