@@ -461,7 +461,7 @@ class Intake:
             delivery.watch.close()
             delivery.watch = None
         if delivery.stage is Stage.RUNNING:
-            self._lookahead.finished(time.monotonic() - delivery.since_s)
+            self._lookahead.finished()
         elif delivery.request is not None:
             internals.forget(delivery.request)
         if outcome.end not in (End.RETRIED, End.RETURNED):

@@ -51,18 +51,19 @@ def test_a_revoked_id_can_be_used_again_after_three_hours(sent_hours_later: floa
     assert (key, revokes.applies(value, message)) == (revokes.key_of("4711"), applies)
 
 
-@pytest.mark.parametrize(("task_s", "claim_s", "ahead"), [(0.002, 0.005, 16), (0.002, 0.02, 32), (0.1, 0.005, 0)])
-def test_only_quick_tasks_are_claimed_ahead(task_s: float, claim_s: float, ahead: int) -> None:
+@pytest.mark.parametrize(
+    ("per_s", "claim_s", "ahead"), [(1_000, 0.005, 16), (1_000, 0.02, 32), (50, 0.005, 2), (10, 0.005, 0)]
+)
+def test_only_quick_tasks_are_claimed_ahead(per_s: int, claim_s: float, ahead: int) -> None:
     now_s = 0.0
     lookahead = Lookahead(lambda: now_s)
-    assert lookahead.ahead(slots=2) == 0
-    lookahead.claimed(claim_s)
-    lookahead.finished(task_s)
-    assert lookahead.ahead(slots=2) == 0
-    for _ in range(200):
-        lookahead.finished(task_s)
+    for number in range(5 * per_s):
+        assert number > 2 or lookahead.ahead(slots=2) == 0
+        now_s = number / per_s
+        lookahead.claimed(claim_s)
+        lookahead.finished()
     assert lookahead.ahead(slots=2) == ahead
-    now_s = 1.0
+    now_s += 0.3
     assert lookahead.ahead(slots=2) == 0
 
 
