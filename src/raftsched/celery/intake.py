@@ -76,6 +76,15 @@ class Delivery:
     reported_under: Lease | None = None
 
     @property
+    def tag(self) -> object:
+        """The delivery tag by which Celery knows it: its first lease."""
+        return self.message["properties"]["delivery_tag"]
+
+    @property
+    def task_name(self) -> str:
+        return str(self.message["headers"].get("task"))
+
+    @property
     def identity(self) -> tuple[int, str]:
         """The execution's id is not enough, because a cluster that was restored from a backup uses it again."""
         return self.lease[0], str(self.message["headers"].get("id"))
@@ -103,8 +112,8 @@ class Intake:
         self.is_serving = False
         # Set by the first `attach`.
         self._entries: PlainEntries
-        # Every delivery is in each of these: by its delivery tag, which is its first lease; by its execution's id; and
-        # in the order in which it has reached its stage.
+        # Every delivery is in each of these: by its tag, by its execution's id, and in the order in which it has
+        # reached its stage.
         self._by_tag: dict[object, Delivery] = {}
         self._by_execution: dict[int, Delivery] = {}
         self._stages: dict[Stage, dict[Delivery, None]] = {stage: {} for stage in Stage}
@@ -168,6 +177,10 @@ class Intake:
             signal.disconnect(dispatch_uid=id(self))
         if self._helper is not None:
             self._run_posted()
+            if not internals.is_cold_shutdown():
+                # The pool has reported every start by now. It drops the requests for which it had no process yet.
+                dropped = [one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request)]
+                self._calls += [("start", one.lease, False) for one in dropped]
             self._call_helper(concurrency=0)
             self._stop_helper()
         if self._hub is not None:
@@ -273,7 +286,7 @@ class Intake:
         while stages[Stage.CLAIMED] and len(stages[Stage.RUNNING]) < slots:
             starting.append(delivery := next(iter(stages[Stage.CLAIMED])))
             self._move(delivery, Stage.RUNNING)
-            self._calls.append(("start", delivery.lease))
+            self._calls.append(("start", delivery.lease, True))
         taken = len(stages[Stage.CLAIMING]) + len(stages[Stage.CLAIMED]) + len(stages[Stage.RUNNING])
         for _ in range(min(len(stages[Stage.WAITING]), slots + ahead - taken)):
             self._move(delivery := next(iter(stages[Stage.WAITING])), Stage.CLAIMING)
@@ -334,7 +347,7 @@ class Intake:
         """Continues a task under a new lease. It has lost the earlier one, for example in a network partition."""
         self._unleased -= not delivery.is_leased
         delivery.lease, delivery.is_leased = lease, True
-        self._calls.append(("start", lease))
+        self._calls.append(("start", lease, True))
 
     def _on_claimed(self, lease: Lease, is_first: bool, revoke: bytes | None) -> None:
         if (delivery := self._current(lease)) is None:
@@ -405,7 +418,9 @@ class Intake:
         if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):
             before_s = time.monotonic() - _LONGEST_WAIT_S
             waiting = (*self._stages[Stage.WAITING], *self._stages[Stage.CLAIMED])
-            self._return(one for one in waiting if one.since_s < before_s and one.is_leased)
+            late = [one for one in waiting if one.since_s < before_s and one.is_leased]
+            # A task with a rate limit has used its token. If it went back, a busy pool would starve it.
+            self._return(one for one in late if not internals.has_rate_limit(self._consumer, one.task_name))
 
     _on_log = staticmethod(helper.log)
 
@@ -454,7 +469,7 @@ class Intake:
         assert outcome is not None
         if delivery.reported_under != delivery.lease:
             self._calls.append(("end", delivery.lease, outcome))
-        del self._by_tag[delivery.message["properties"]["delivery_tag"]], self._by_execution[delivery.lease[0]]
+        del self._by_tag[delivery.tag], self._by_execution[delivery.lease[0]]
         del self._stages[delivery.stage][delivery]
         self._unleased -= not delivery.is_leased
         if delivery.watch is not None:
@@ -462,7 +477,9 @@ class Intake:
             delivery.watch = None
         if delivery.stage is Stage.RUNNING:
             self._lookahead.finished()
-        elif delivery.request is not None:
+        elif delivery.stage is Stage.RECEIVED:
+            internals.forget_throttled(self._consumer, delivery.task_name, delivery.tag)
+        else:
             internals.forget(delivery.request)
         if outcome.end not in (End.RETRIED, End.RETURNED):
             self._remembered[delivery.identity] = outcome

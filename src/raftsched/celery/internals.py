@@ -28,7 +28,10 @@ BeatEntry = Any
 
 _BEAT_LOOP = inspect.unwrap(beat.Service.start).__code__
 _HEADING_BYTES = 1_024
+# The errors with which a pool reports the end of a task's process.
+_KILLED = (WorkerLostError, Terminated, SystemExit)
 _SUCCEEDED = Outcome(End.SUCCEEDED)
+_RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had finished or is retried")
 
 
 def apps_with_broker(url: str) -> list[Celery]:
@@ -88,6 +91,23 @@ def has_started(request: Request) -> bool:
     return request.time_start is not None
 
 
+def is_cold_shutdown() -> bool:
+    from celery.worker import state
+
+    return bool(state.should_terminate)
+
+
+def has_rate_limit(consumer: WorkerConsumer, task_name: object) -> bool:
+    return consumer.task_buckets.get(task_name) is not None and not consumer.disable_rate_limits
+
+
+def forget_throttled(consumer: WorkerConsumer, task_name: object, delivery_tag: object) -> None:
+    """Removes a request that waits for its rate limit, so that it uses no token."""
+    if (bucket := consumer.task_buckets.get(task_name)) is not None:
+        for item in [item for item in bucket.contents if item[0].message.delivery_tag == delivery_tag]:
+            bucket.contents.remove(item)
+
+
 def mark_redelivered(request: Request) -> None:
     request.delivery_info["redelivered"] = True
 
@@ -109,12 +129,30 @@ def fail_as_lost(request: Request, reason: str) -> Outcome:
         request.task.backend.mark_as_failure(
             request.id, error, request=request._context, store_result=request.store_errors
         )
-    else:
-        try:
-            raise error
-        except WorkerLostError:
-            request.on_failure(ExceptionInfo())
-    return failure(End.DEAD_LETTER, error)
+        return failure(End.DEAD_LETTER, error)
+    recoveries = _watch_recoveries(request)
+    try:
+        raise error
+    except WorkerLostError:
+        request.on_failure(ExceptionInfo())
+    return _RECOVERED if any(recoveries) else failure(End.DEAD_LETTER, error)
+
+
+def _watch_recoveries(request: Request) -> list[object]:
+    """Returns a list that gets a true value if `on_failure` finds a lost task's success, or sends its retry.
+
+    Celery does either only from 5.7 on.
+    """
+    results: list[object] = []
+
+    def call(original: Callable[..., object], *args: object) -> object:
+        results.append(original(*args))
+        return results[-1]
+
+    for name in ("_success_was_stored", "_retry_worker_lost"):
+        if hasattr(request, name):
+            setattr(request, name, partial(call, getattr(request, name)))
+    return results
 
 
 def _has_stored_success(request: Request) -> bool:
@@ -195,16 +233,16 @@ class Watch:
                 self._on_end(self._outcome_of(TimeLimitExceeded(timeout), None))
 
     def _on_failure(self, original: Callable[..., Any], info: ExceptionInfo, *args: Any, **kwargs: Any) -> Any:
+        error = getattr(info.exception, "exc", info.exception)
+        recoveries = _watch_recoveries(self._request) if isinstance(error, _KILLED) else []
         try:
             return original(info, *args, **kwargs)
         finally:
-            self._on_end(self._outcome_of(getattr(info.exception, "exc", info.exception), info))
+            self._on_end(_RECOVERED if any(recoveries) else self._outcome_of(error, info))
 
     def _outcome_of(self, error: BaseException, info: ExceptionInfo | None) -> Outcome:
-        from celery.worker import state
-
-        request, is_killed = self._request, isinstance(error, WorkerLostError | Terminated | SystemExit)
-        if request._already_cancelled or (is_killed and state.should_terminate):
+        request = self._request
+        if request._already_cancelled or (isinstance(error, _KILLED) and is_cold_shutdown()):
             # A cold shutdown has killed the task, and has stored no failure. The next worker decides about it.
             return Outcome(End.RETURNED)
         if self._is_requeued:

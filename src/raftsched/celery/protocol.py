@@ -6,7 +6,7 @@
 | `schedule(names, schedules)`  | the second call: register these jobs, and pass on their ticks                |
 | `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
 | `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
-| `start(lease)`                | the task goes to the pool                                                    |
+| `start(lease, has_started)`   | the task goes to the pool; with False, the pool has dropped it unstarted     |
 | `end(lease, outcome)`         | report this to the cluster                                                   |
 | `listen(topics, cursor)`      | pass on these broadcasts                                                     |
 | `publish(topic, data)`        | send a broadcast                                                             |

@@ -26,6 +26,8 @@ logger = logging.getLogger(__name__)
 
 # kombu passes the same properties again when it retries a send. This one keeps the request id between the tries.
 _REQUEST_ID = "raftsched_request_id"
+# A message that is moved from another broker still says how that broker has encoded its body.
+_NOT_STORED = (_REQUEST_ID, "body_encoding")
 
 
 class Consumer(NamedTuple):
@@ -69,7 +71,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         sends.guard.get()()
         if _REQUEST_ID not in properties:
             properties |= {_REQUEST_ID: sends.next_request_id(), revokes.SENT_PROPERTY: int(time.time())}
-        stored = message | {"properties": {name: one for name, one in properties.items() if name != _REQUEST_ID}}
+        stored = message | {"properties": {name: one for name, one in properties.items() if name not in _NOT_STORED}}
         for number, queue in enumerate(self._route(exchange, routing_key)):
             self.connection.broker.send(stored, queue, f"{properties[_REQUEST_ID]}/{number}")
 
@@ -270,7 +272,7 @@ def _revoked_by(message: Message) -> list[object]:
     return list(maybe_list((command.get("arguments") or {}).get("task_id")) or ())
 
 
-# With the alias, a URL alone is enough for `inspect conf`, and for the target of `celery migrate`.
+# `inspect conf` builds a connection from the URL alone, which needs this alias.
 TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
 bootstep.install()
 service.install()

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from celery import Celery, Task, shared_task
-from celery.exceptions import Reject
+from celery.exceptions import Reject, SoftTimeLimitExceeded
 
 SETTINGS_VARIABLE = "TEST_CELERY_SETTINGS"
 DIRECTORY_VARIABLE = "TEST_CELERY_DIRECTORY"
@@ -103,3 +103,19 @@ def requeue_once(self: Task, name: str) -> str:
 def crash(name: str) -> None:
     _start(name)
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+@shared_task(name="shop.crash_once", bind=True, retry_on_worker_lost=True, default_retry_delay=0)
+def crash_once(self: Task, name: str) -> str:
+    if not self.request.retries:
+        crash(name)
+    return note(name)
+
+
+@shared_task(name="shop.stubborn")
+def stubborn(name: str) -> None:
+    """Keeps its process busy after it was terminated."""
+    try:
+        _hold(name)
+    except SoftTimeLimitExceeded:
+        _hold(f"{name}-cleanup")

@@ -2,11 +2,14 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
+import celery
 import pytest
-from celery import chain, chord, states
+from celery import Celery, chain, chord, states
 from kombu import Exchange, Queue
 
 from raftsched.client import ExecutionState, InvalidField, JobState, Worker
@@ -14,6 +17,7 @@ from tests.cluster.celery.conftest import NewShop, shops_in
 from tests.cluster.celery.shop import Shop
 from tests.cluster.celery.tasks import CardDeclined
 from tests.cluster.harness import Cluster
+from tests.cluster.processes import ROOT
 from tests.cluster.rest import call
 from tests.waiting import eventually, until
 
@@ -147,3 +151,25 @@ def test_purge_cancels_only_celerys_jobs(shop: Shop) -> None:
     assert shop.app.control.purge() == 2
     assert {job.state for job in shop.jobs(due.id) + shop.jobs(delayed.id)} == {JobState.CANCELLED}
     assert shop.client.get(native.id).state is JobState.ACTIVE
+
+
+def test_the_manual_moves_messages_from_redis(served: Shop, backend: str) -> None:
+    (code,) = re.findall(
+        r"```python\n(from celery.contrib.*?)```", (ROOT / "docs/from-celery.md").read_text(), re.DOTALL
+    )
+    manual: dict[str, Any] = {}
+    exec(code, manual)
+    with Celery(set_as_current=False, broker=backend) as old:
+        options = [{}, {"serializer": "pickle"}, {"compression": "gzip"}, {"queue": "Build:Large", "countdown": 0.2}]
+        ids = [old.send_task("shop.add", (number, 1), **one).id for number, one in enumerate(options)]
+    for _ in range(2):
+        manual["move"](served.app, backend, ["celery", "Build:Large"])
+    assert [served.get(served.app.AsyncResult(task_id)) for task_id in ids] == [1, 2, 3, 4]
+    assert [len(served.jobs(task_id)) for task_id in ids] == [1] * 4
+
+
+@pytest.mark.skipif(celery.VERSION < (5, 7), reason="the setting is new")
+def test_a_lost_task_that_celery_retries_leaves_no_dead_letter(served: Shop) -> None:
+    result = served.send("crash_once", "eve")
+    served.wait_state(result.id, JobState.SUCCEEDED, JobState.SUCCEEDED)
+    assert (served.get(result), served.starts["eve"]) == ("eve", 2)

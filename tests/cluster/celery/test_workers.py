@@ -11,12 +11,12 @@ import pytest
 from celery import states
 from celery.exceptions import WorkerLostError
 
-from raftsched.client import JobState, Role, SyncClient, TlsFiles
+from raftsched.client import ExecutionState, JobState, Role, SyncClient, TlsFiles
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import free_ports
-from tests.waiting import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, sleep_while, until
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "solo"])
@@ -85,6 +85,36 @@ def test_terminate_and_a_cold_shutdown_end_running_tasks(shop: Shop) -> None:
     assert shop.get(late) == ["late", True]
     assert isinstance(shop.get(early), WorkerLostError)
     assert shop.starts == {"revoked": 1, "early": 1, "late": 2}
+
+
+def test_a_warm_shutdown_returns_a_task_for_which_the_pool_had_no_process(shop: Shop) -> None:
+    worker = shop.start_worker("--concurrency=1")
+    stubborn = shop.send("stubborn", "busy")
+    shop.wait_started("busy")
+    stubborn.revoke(terminate=True, signal="SIGUSR1")
+    shop.wait_started("busy-cleanup")
+    queued = shop.send("note", "queued")
+    until(lambda: list(shop.client.find_executions(text=queued.id, state=ExecutionState.RUNNING)))
+    os.kill(worker.pid, signal.SIGTERM)
+    until(lambda: "Warm shutdown" in worker.tail())
+    shop.release("busy-cleanup")
+    until(lambda: not worker.alive)
+    shop.start_worker("--pool=solo")
+    assert (shop.get(queued), shop.starts["queued"]) == ("queued", 1)
+
+
+def test_a_task_that_has_used_its_rate_limits_token_keeps_its_place(shop: Shop) -> None:
+    worker = shop.start_worker("--pool=threads", "--concurrency=1")
+    shop.app.control.rate_limit("shop.limited", "30/m", reply=True, destination=[worker.name], timeout=DEADLINE_S)
+    shop.send("limited", "first")
+    throttled = shop.send("limited", "second")
+    until(lambda: throttled.id in worker.tail())
+    shop.send("hold", "busy")
+    shop.wait_started("busy")
+    sleep_while("the token comes, and no slot is free", 3)
+    shop.release("busy")
+    shop.wait_started("second")
+    assert worker.tail().count(f"{throttled.id}] received") == 1
 
 
 def test_flower_sees_workers_and_tasks(shop: Shop) -> None:

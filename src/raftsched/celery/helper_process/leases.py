@@ -76,9 +76,9 @@ class Leases:
         if (held := self._held.get(lease)) is not None:
             held.claim = asyncio.create_task(self._claim(lease, held, revoke_key))
 
-    def on_start(self, lease: Lease) -> None:
+    def on_start(self, lease: Lease, has_started: bool) -> None:
         if (held := self._held.get(lease)) is not None:
-            held.has_started = True
+            held.has_started = has_started
 
     def on_end(self, lease: Lease, outcome: Outcome) -> None:
         if (held := self._held.get(lease)) is not None and not held.outcome.done():
