@@ -39,4 +39,6 @@ def running_broker(name: str, nodes: int, directory: Path) -> Iterator[Broker]:
 def _unfinished(cluster: Cluster) -> int:
     status = cluster.node(cluster.leader()).status(linearizable=True)
     assert status is not None, "the leader does not respond"
-    return sum(queue.ready for queue in status.queues) + sum(worker.leased for worker in status.workers)
+    # A job has no execution until it has fired.
+    unfired = status.jobs - status.executions
+    return unfired + sum(queue.ready for queue in status.queues) + sum(worker.leased for worker in status.workers)

@@ -8,7 +8,7 @@ import logging
 import time
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from celery import Celery, current_task
@@ -28,10 +28,12 @@ from raftsched.client.errors import (
     QueueNotFound,
     Unavailable,
 )
-from raftsched.client.tasks.connection import Calls
-from raftsched.client.tasks.sending import Origin, Outgoing
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import set_time
+from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.model import limits
+from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
     import grpc
@@ -66,9 +68,9 @@ class Broker:
         self.url = url
         self.options = options
         credentials = None if options.tls_files is None else PemFiles(*options.tls_files)
-        self._origin = Origin(options.addresses, options.namespace, cast("grpc.ChannelCredentials", credentials))
-        self._origin.token = options.token
-        self._origin.send_timeout = options.send_timeout
+        self._cluster = Connected(options.addresses, options.namespace, cast("grpc.ChannelCredentials", credentials))
+        self._cluster.token = options.token
+        self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
 
@@ -91,39 +93,30 @@ class Broker:
 
     def send(self, message: Message, queue: str, request_id: str) -> None:
         """Creates the message's job. A repeated `request_id` creates no second one, even for another message."""
-        outgoing = Outgoing([self._job(message, queue)], request_id, self._origin)
+        request = self._request(message, queue, request_id)
         # The repeated send of a periodic task differs, for example in its sender and its `expires`.
         with contextlib.suppress(IdempotencyConflict):
-            self._call(outgoing._create, is_patient=True)
+            self._call(lambda client: client._create(request, id_only=True), is_patient=True)
 
-    def _job(self, message: Message, queue: str) -> JobSpec:
+    def _request(self, message: Message, queue: str, request_id: str) -> job_pb2.CreateJobRequest:
         headers, (payload, content_type) = message["headers"], messages.encode(message)
         task, task_id = headers.get("task"), str(headers.get("id") or "")
-        has_plain_id = 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable()
-        return JobSpec(
-            handler_of(task) if task else _PLAIN_HANDLER,
-            payload=payload,
-            content_type=content_type,
-            namespace=self.options.namespace,
-            queue=self.options.queue(queue),
-            priority=min(max(int(message["properties"].get("priority") or 0), 0), _MAX_PRIORITY),
-            run_at=_eta(headers.get("eta")) if task else None,
-            labels=LABELS | {ID_LABEL: task_id} if has_plain_id else LABELS,
-            retry=_RETRY,
-            **self._rate_limit(task) if task and self.options.shared_rate_limits else {},
-        )
+        priority = min(max(int(message["properties"].get("priority") or 0), 0), _MAX_PRIORITY)
+        per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
+        shared = _shared_settings(self.options, task, queue, priority, content_type, per_s)
+        request = job_pb2.CreateJobRequest(job=shared, request_id=request_id)
+        job = request.job
+        job.payload = convert.encode_payload(payload)[0]
+        if 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable():
+            job.labels[ID_LABEL] = task_id
+        if task and (eta := headers.get("eta")):
+            set_time(job.run_at, _parsed_eta(eta), "eta")
+        return request
 
-    def _rate_limit(self, task_name: str) -> dict[str, Any]:
-        """Returns the job settings for a task's `rate_limit`. Unlike a limit on the handler, they need no admin."""
-        for app in self.apps:
-            if per_s := rate(getattr(app.tasks.get(task_name), "rate_limit", None)):
-                key = handler_of(task_name)[-limits.CONCURRENCY_KEY_MAX_LENGTH :]
-                return {
-                    "concurrency_key": key,
-                    "concurrency_limit": _UNLIMITED_CONCURRENCY,
-                    "concurrency_rate_per_s": per_s,
-                }
-        return {}
+    def _rate_limit(self, task_name: str) -> float:
+        """Returns a task's `rate_limit` in tasks per second, or 0."""
+        limits_per_s = (rate(getattr(app.tasks.get(task_name), "rate_limit", None)) for app in self.apps)
+        return float(next(filter(None, limits_per_s), 0))
 
     def revoke(self, task_ids: Iterable[object]) -> None:
         self._call(partial(Client.put_keys, values=revokes.keys_of(task_ids), keep=revokes.KEEP), is_patient=True)
@@ -163,7 +156,7 @@ class Broker:
         deadline_s, has_warned = time.monotonic() + _TASK_PATIENCE_S, False
         while True:
             try:
-                return self._origin._send(calls)
+                return self._cluster._send(calls)
             except Unavailable as error:
                 if not (is_patient and _is_in_task() and time.monotonic() < deadline_s):
                     raise BrokerUnavailable(str(error)) from error
@@ -176,14 +169,33 @@ class Broker:
 broker_for = cache(Broker)
 
 
+@lru_cache(maxsize=4_096)
+def _shared_settings(
+    options: Options, task: str | None, queue: str, priority: int, content_type: str, rate_per_s: float
+) -> job_pb2.Job:
+    """Returns the part of a job that many sends share. Building it would take a fifth of each send's time."""
+    handler = handler_of(task) if task else _PLAIN_HANDLER
+    spec = JobSpec(
+        handler,
+        content_type=content_type,
+        queue=options.queue(queue),
+        priority=priority,
+        labels=LABELS,
+        retry=_RETRY,
+        # Unlike a limit on the handler, the rate of a concurrency key needs no admin.
+        concurrency_key=handler[-limits.CONCURRENCY_KEY_MAX_LENGTH :] if rate_per_s else "",
+        concurrency_limit=_UNLIMITED_CONCURRENCY if rate_per_s else 0,
+        concurrency_rate_per_s=rate_per_s,
+    )
+    return convert.job_message(spec, options.namespace)
+
+
 def _is_in_task() -> bool:
     return bool(current_task) and not (current_task.request.called_directly or current_task.request.is_eager)
 
 
-def _eta(eta: object) -> datetime | None:
+def _parsed_eta(eta: object) -> datetime:
     """Reads the header as a Celery worker does, for which a time without a zone is in UTC."""
-    if not eta:
-        return None
     try:
         parsed = eta if isinstance(eta, datetime) else datetime.fromisoformat(str(eta))
     except ValueError:

@@ -25,6 +25,7 @@ Message = dict[str, Any]
 _FIRST_HEADERS = ("id", "argsrepr", "kwargsrepr")
 _BASE64_MAX_BYTES = 32 * 1024
 _JSON_BODY, _BASE64_BODY = b'"body":', b'"base64":'
+_encode_json = kombu_json.JSONEncoder(separators=(",", ":")).encode
 _JSON_CONTENT_TYPE = f"{CONTENT_TYPE}+json"
 
 
@@ -34,7 +35,7 @@ def encode(message: Message) -> tuple[bytes, str]:
     body = body.encode(errors="surrogatepass") if isinstance(body, str) else bytes(body)
     fields = {"headers": {name: headers[name] for name in _FIRST_HEADERS if name in headers} | headers}
     fields |= {name: value for name, value in message.items() if name not in ("headers", "body")}
-    head: bytes = kombu_json.dumps(fields, separators=(",", ":")).encode()
+    head: bytes = _encode_json(fields).encode()
     if message["content-type"] == "application/json" and not headers.get("compression"):
         return b"%b,\n%b%b}" % (head[:-1], _JSON_BODY, body), _JSON_CONTENT_TYPE
     if len(body) <= _BASE64_MAX_BYTES:

@@ -5,7 +5,7 @@ The control passes through the caller's context and not through the task's optio
 """
 
 import itertools
-import uuid
+import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -27,4 +27,4 @@ def repeatable(identity: str) -> Iterator[None]:
 
 def next_request_id() -> str:
     derived = _request_ids.get()
-    return uuid.uuid4().hex if derived is None else next(derived)
+    return secrets.token_hex(16) if derived is None else next(derived)
