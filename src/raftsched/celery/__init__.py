@@ -11,6 +11,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 | every process   | `transport.py`        | kombu's interface: routing, and consumers                            |
 |                 | `broker.py`           | the calls to the cluster                                             |
 |                 | `options.py`          | the URL, the transport options, and the names of queues and handlers |
+|                 | `jobs.py`             | the request that creates a message's job                             |
 |                 | `messages.py`         | a message as a payload                                               |
 |                 | `broadcasts.py`       | listening for control commands, their replies and events             |
 |                 | `revokes.py`          | the stored form of a revoke                                          |

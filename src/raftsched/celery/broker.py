@@ -7,32 +7,29 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
-from functools import cache, lru_cache, partial
+from functools import cache, cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from celery import Celery, current_task
 from celery.utils.time import rate
 
-from raftsched.celery import internals, messages, revokes
+from raftsched.celery import internals, jobs, revokes
 from raftsched.celery.helper import Helper
 from raftsched.celery.messages import Message
-from raftsched.celery.options import Options, handler_of
-from raftsched.client import AccessMode, Broadcast, BulkKind, Client, JobSpec, ReceivedBroadcasts, RetryPolicy
+from raftsched.celery.options import Options
+from raftsched.client import AccessMode, Broadcast, BulkKind, Client, ReceivedBroadcasts, tracing
 from raftsched.client.calls.waiting import never_runs
 from raftsched.client.errors import (
     IdempotencyConflict,
-    InvalidField,
     JobNotFound,
     PermissionDenied,
     QueueNotFound,
     Unavailable,
 )
-from raftsched.client.messages import convert
-from raftsched.client.messages.fields import set_time
 from raftsched.client.tasks.connection import Calls, Connected
+from raftsched.client.transport import blocking
 from raftsched.client.transport.pem_files import PemFiles
-from raftsched.model import limits
+from raftsched.client.transport.sockets import SocketPool
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
@@ -42,16 +39,10 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# Every job of a Celery message has this label, and a task's job has its id under ID_LABEL.
-LABELS = {"sender": "celery"}
-ID_LABEL = "celery.id"
-# The handler of a message that is no task, such as one for a custom consumer.
-_PLAIN_HANDLER = "celery.message"
-# Attempts are used only when Celery requeues a task whose process has died or timed out. The task runs up to ten times.
-# The eleventh attempt only stores its failure, which ends its chord.
-_RETRY = RetryPolicy(max_attempts=11, max_backoff=10, jitter=0.5)
-_MAX_PRIORITY = 9
-_UNLIMITED_CONCURRENCY = 1_000_000
+# After a send that took less than the first time, those of the next second try the fast path. The limits are such that
+# a slow cluster gets few sends twice, and that the fast path adds little to the send timeout.
+_QUICK_SEND_S, _QUICK_FOR_S, _QUICK_TIMEOUT_S = 0.1, 1.0, 0.5
+_QUICK_MAX_BYTES = 32 * 1024
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 _TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
@@ -73,6 +64,8 @@ class Broker:
         self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
+        # By the monotonic clock. Threads share it without a lock, since either path is correct.
+        self._quick_until_s = 0.0
 
     @property
     def apps(self) -> list[Celery]:
@@ -93,25 +86,27 @@ class Broker:
 
     def send(self, message: Message, queue: str, request_id: str) -> None:
         """Creates the message's job. A repeated `request_id` creates no second one, even for another message."""
-        request = self._request(message, queue, request_id)
-        # The repeated send of a periodic task differs, for example in its sender and its `expires`.
-        with contextlib.suppress(IdempotencyConflict):
-            self._call(lambda client: client._create(request, id_only=True), is_patient=True)
+        task = message["headers"].get("task")
+        rate_per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
+        request = jobs.create_request(message, self.options, queue, rate_per_s, request_id)
+        began_s = time.monotonic()
+        if not (began_s < self._quick_until_s and self._send_again(request)):
+            self._quick_until_s, parsed = 0.0, job_pb2.CreateJobRequest.FromString(request)
+            # The repeated send of a periodic task differs, for example in its sender and its `expires`.
+            with contextlib.suppress(IdempotencyConflict):
+                self._call(lambda client: client._create(parsed, id_only=True), is_patient=True)
+        ended_s = time.monotonic()
+        self._quick_until_s = ended_s + _QUICK_FOR_S if ended_s - began_s < _QUICK_SEND_S else 0.0
 
-    def _request(self, message: Message, queue: str, request_id: str) -> job_pb2.CreateJobRequest:
-        headers, (payload, content_type) = message["headers"], messages.encode(message)
-        task, task_id = headers.get("task"), str(headers.get("id") or "")
-        priority = min(max(int(message["properties"].get("priority") or 0), 0), _MAX_PRIORITY)
-        per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
-        shared = _shared_settings(self.options, task, queue, priority, content_type, per_s)
-        request = job_pb2.CreateJobRequest(job=shared, request_id=request_id)
-        job = request.job
-        job.payload = convert.encode_payload(payload)[0]
-        if 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable():
-            job.labels[ID_LABEL] = task_id
-        if task and (eta := headers.get("eta")):
-            set_time(job.run_at, _parsed_eta(eta), "eta")
-        return request
+    def _send_again(self, request: bytes) -> bool:
+        """Spares a process that sends in a loop the SDK's failover, which costs a quarter of its CPU time."""
+        if len(request) > _QUICK_MAX_BYTES or tracing.spans:
+            return False
+        return blocking.run(self._pool.send_again(jobs.send_request(request), _QUICK_TIMEOUT_S))
+
+    @cached_property
+    def _pool(self) -> SocketPool:
+        return self._cluster._current_route().client._pool
 
     def _rate_limit(self, task_name: str) -> float:
         """Returns a task's `rate_limit` in tasks per second, or 0."""
@@ -147,7 +142,7 @@ class Broker:
 
     def purge(self, queue: str) -> int:
         """Cancels the queue's Celery jobs that no worker has leased, and returns their number."""
-        where: dict[str, Any] = {"queue": self.options.queue(queue), "labels": LABELS}
+        where: dict[str, Any] = {"queue": self.options.queue(queue), "labels": jobs.LABELS}
         action = self._call(lambda client: client.create_bulk_action(BulkKind.CANCEL_JOBS, **where))
         return self._call(lambda client: client.wait_bulk_action(action.id)).changed
 
@@ -169,35 +164,5 @@ class Broker:
 broker_for = cache(Broker)
 
 
-@lru_cache(maxsize=4_096)
-def _shared_settings(
-    options: Options, task: str | None, queue: str, priority: int, content_type: str, rate_per_s: float
-) -> job_pb2.Job:
-    """Returns the part of a job that many sends share. Building it would take a fifth of each send's time."""
-    handler = handler_of(task) if task else _PLAIN_HANDLER
-    spec = JobSpec(
-        handler,
-        content_type=content_type,
-        queue=options.queue(queue),
-        priority=priority,
-        labels=LABELS,
-        retry=_RETRY,
-        # Unlike a limit on the handler, the rate of a concurrency key needs no admin.
-        concurrency_key=handler[-limits.CONCURRENCY_KEY_MAX_LENGTH :] if rate_per_s else "",
-        concurrency_limit=_UNLIMITED_CONCURRENCY if rate_per_s else 0,
-        concurrency_rate_per_s=rate_per_s,
-    )
-    return convert.job_message(spec, options.namespace)
-
-
 def _is_in_task() -> bool:
     return bool(current_task) and not (current_task.request.called_directly or current_task.request.is_eager)
-
-
-def _parsed_eta(eta: object) -> datetime:
-    """Reads the header as a Celery worker does, for which a time without a zone is in UTC."""
-    try:
-        parsed = eta if isinstance(eta, datetime) else datetime.fromisoformat(str(eta))
-    except ValueError:
-        raise InvalidField(f"{eta!r} is neither a datetime nor a time in ISO 8601", field="eta") from None
-    return parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)

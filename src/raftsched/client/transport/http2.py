@@ -114,6 +114,10 @@ class Connection:
             return False
         return self.is_idle
 
+    def has_open_call(self, path: str, metadata: Metadata) -> bool:
+        """Whether a request with this path and metadata would reuse the stream of the previous one."""
+        return self._open_call == (path, metadata) and not self._framing.has_ended
+
     def start(
         self, path: str, request: bytes, metadata: Metadata, timeout_s: float, *, stays_open: bool = False
     ) -> None:
@@ -125,7 +129,7 @@ class Connection:
             raise Unavailable(f"failed to connect to {self.address}: the peer is closing", code=code_pb2.UNAVAILABLE)
         self._is_busy = True
         body = _PREFIX.pack(False, len(request)) + request
-        if self._open_call == (path, metadata) and not self._framing.has_ended:
+        if self.has_open_call(path, metadata):
             self._framing.write(body)
             return
         self._open_call = (path, metadata) if stays_open else None

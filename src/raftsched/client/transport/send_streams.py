@@ -16,7 +16,7 @@ from raftsched.client.transport.stubs import Metadata, Stubs
 from raftsched.v1 import job_pb2
 
 RETRY_AFTER = "retry_after_ms"
-_PATH = "/raftsched.v1.JobService/SendJobs"
+SEND_PATH = "/raftsched.v1.JobService/SendJobs"
 _TRACE_HEADERS = ("traceparent", "tracestate")
 # The limits of a message and of its `timeout_ms`. A larger message would hold up its stream.
 _MAX_BYTES = 1_040_000
@@ -79,7 +79,9 @@ class StreamSupport:
         if began_s >= self._unary_until_s and stand_in.current is None and request.ByteSize() <= _MAX_BYTES:
             request.timeout_ms = max(1, round(min(timeout_s * 1000, _MAX_TIMEOUT_MS)))
             try:
-                response = await stubs.channel.exchange(_PATH, request, job_pb2.SendJobsResponse, timeout_s, metadata)
+                response = await stubs.channel.exchange(
+                    SEND_PATH, request, job_pb2.SendJobsResponse, timeout_s, metadata
+                )
             except RaftschedError as error:
                 if not _may_lack_streams(error):
                     raise
