@@ -1,10 +1,11 @@
 """Converts and submits the one-off jobs of concurrent calls together, as one CreateMany.
 
 A batch has the calls that arrive in one iteration of the event loop, so it grows with the load and delays nobody.
-Admission control bounds its size.
+Only while many calls are in flight does a batch wait briefly for more. Admission control bounds its size.
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
@@ -29,6 +30,13 @@ from raftsched.store.environment import View
 from raftsched.v1 import audit_pb2, job_pb2
 
 _TIMEOUT_RESOLUTION_S = 0.02
+# A batch costs about as much as five sends. So batches begin this far apart for each concurrent call beyond the first
+# few, which is about the time that the node needs for those calls anyway.
+_FEW_CALLS = 6
+_GAP_PER_CALL_S = 0.0005
+_MANY_CALLS = 26
+# The recent peak of concurrent calls, up to `_MANY_CALLS`, decays by this factor with each batch.
+_DECAY = 0.95
 
 # A send's result, and its job as `read_created` returns it.
 Applied = tuple[Result, ListedJob | None]
@@ -56,7 +64,7 @@ class _Call(NamedTuple):
 class SendBatches:
     """The batches of one server. Only the event loop uses it.
 
-    Invariant: while `_arrived` is not empty, a task that will take those calls is about to start.
+    Invariant: while `_arrived` is not empty, a task will take those calls within `gap_s`, at most 10 ms.
     """
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
@@ -64,6 +72,11 @@ class SendBatches:
         self._wall_ms = wall_ms
         self._arrived: list[_Call] = []
         self._tasks: set[asyncio.Task[None]] = set()
+        # The calls of the batches that have begun and not ended, and the recent peak of that number.
+        self._submitted = 0
+        self._peak = 0.0
+        # When the latest batch began, by the event loop's clock.
+        self._began_s = -math.inf
 
     def submit(self, sends: Sequence[Send], queues: Sequence[str], context: RpcContext) -> Awaitable[Sequence[Applied]]:
         """Creates the jobs in order. The gate must not refuse any (`CoreGate.may_refuse`)."""
@@ -75,13 +88,22 @@ class SendBatches:
         self._arrived.append(call)
         return call.applied
 
+    @property
+    def gap_s(self) -> float:
+        """The least time from the beginning of one batch to that of the next."""
+        return max(self._peak - _FEW_CALLS, 0) * _GAP_PER_CALL_S
+
     async def _run_batch(self) -> None:
+        loop = asyncio.get_running_loop()
+        if (wait_s := self._began_s + self.gap_s - loop.time()) > 0:
+            await asyncio.sleep(wait_s)
         calls, self._arrived = [call for call in self._arrived if not call.applied.done()], []
+        self._submitted += len(calls)
+        self._began_s, self._peak = loop.time(), max(min(self._submitted, _MANY_CALLS), self._peak * _DECAY)
         # Calls with about the same timeout share a timer.
         alike: dict[int, list[_Call]] = {}
         for call in calls:
             alike.setdefault(round(call.timeout_s / _TIMEOUT_RESOLUTION_S), []).append(call)
-        loop = asyncio.get_running_loop()
         timers = [loop.call_later(some[0].timeout_s, _expire, some) for some in alike.values()]
         try:
             applied = iter(await self._submit_all(calls) if calls else ())
@@ -91,6 +113,7 @@ class SendBatches:
                     call.applied.set_exception(error)
             return
         finally:
+            self._submitted -= len(calls)
             for timer in timers:
                 timer.cancel()
         for call in calls:

@@ -1,6 +1,7 @@
 """Concurrent one-off creates share a command, and each gets what it would have got alone."""
 
 import asyncio
+import itertools
 import random
 from contextlib import closing
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http.calls import CallContext
+from raftsched.api.jobs.send_batches import Send, SendBatches
 from raftsched.api.jobs.service import JobService
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.v1 import job_pb2
@@ -47,3 +49,22 @@ async def test_a_batch_has_the_responses_errors_and_audit_records_of_single_comm
         alone, single_commands = await outcomes(tmp_path / "alone", requests)
     assert together == alone
     assert commands == 2 < single_commands
+
+
+async def test_only_many_concurrent_calls_make_batches_wait(tmp_path: Path) -> None:
+    with closing((core := LocalCore(tmp_path)).machine):
+        batches, context = SendBatches(CoreGate(core), lambda: core.now_ms), CallContext("test", [], "")
+        numbers = itertools.count()
+
+        async def gap_after(concurrent: int, times: int) -> float:
+            for _ in range(times):
+                requests = [
+                    job_pb2.CreateJobRequest(job=job(), request_id=str(next(numbers))) for _ in range(concurrent)
+                ]
+                await asyncio.gather(*(batches.submit([Send(request)], (), context) for request in requests))
+            return batches.gap_s
+
+        assert await gap_after(concurrent=6, times=20) == 0
+        assert await gap_after(concurrent=20, times=1) == pytest.approx(0.007)
+        assert await gap_after(concurrent=200, times=1) == pytest.approx(0.01)
+        assert await gap_after(concurrent=1, times=30) == 0
