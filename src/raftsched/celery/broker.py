@@ -6,14 +6,14 @@ The calls use the SDK's threadless client, so they work before and after a fork,
 import contextlib
 import logging
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache, cached_property, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from celery import Celery, current_task
 from celery.utils.time import rate
 
-from raftsched.celery import internals, jobs, revokes
+from raftsched.celery import internals, jobs
 from raftsched.celery.helper import Helper
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options
@@ -24,12 +24,14 @@ from raftsched.client.errors import (
     JobNotFound,
     PermissionDenied,
     QueueNotFound,
+    Unauthenticated,
     Unavailable,
 )
 from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport import blocking
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.sockets import SocketPool
+from raftsched.model import limits
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
@@ -73,7 +75,11 @@ class Broker:
         return internals.apps_with_broker(self.url)
 
     def check_connection(self) -> None:
-        self._call(Client.who_am_i, is_patient=True)
+        try:
+            self._call(Client.who_am_i, is_patient=True)
+        except Unauthenticated as error:
+            error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
+            raise
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
@@ -113,8 +119,12 @@ class Broker:
         limits_per_s = (rate(getattr(app.tasks.get(task_name), "rate_limit", None)) for app in self.apps)
         return float(next(filter(None, limits_per_s), 0))
 
-    def revoke(self, task_ids: Iterable[object]) -> None:
-        self._call(partial(Client.put_keys, values=revokes.keys_of(task_ids), keep=revokes.KEEP), is_patient=True)
+    def put_keys(self, values: Mapping[str, bytes]) -> None:
+        """Stores dedup keys for as long as the cluster allows."""
+        self._call(partial(Client.put_keys, values=values, keep=limits.DEDUP_KEEP_MAX_MS / 1000), is_patient=True)
+
+    def get_key(self, key: str) -> bytes | None:
+        return self._call(partial(Client.get_key, key=key))
 
     def publish(self, topic: str, data: bytes) -> None:
         """Sends a broadcast. A worker leaves that to its helper, so that an outage does not block its event loop."""

@@ -34,7 +34,7 @@ from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.messages import Message
-from raftsched.celery.protocol import Call, End, Lease, Outcome
+from raftsched.celery.protocol import READ_WITHIN_S, Call, End, Lease, Outcome
 
 logger = logging.getLogger(__name__)
 
@@ -107,7 +107,8 @@ class Intake:
         self._transport: Any = None
         self._broker: Any = None
         self._helper: Helper | None = None
-        self._helper_started_s = 0.0
+        # When the helper was started, and when its calls were last read. Both processes have the same monotonic clock.
+        self._helper_started_s = self._read_s = 0.0
         self._hub: Any = None
         self.is_serving = False
         # Set by the first `attach`.
@@ -272,6 +273,9 @@ class Intake:
         if (calls := self._helper.read()) is None:
             self._replace_helper()
             return
+        if leases := [call[1] for call in calls if call[0] == "leased"]:
+            self._helper.call("read", leases)
+        self._read_s = time.monotonic()
         for name, *args in calls:
             getattr(self, f"_on_{name}")(*args)
         self._run_posted()
@@ -317,14 +321,16 @@ class Intake:
 
     # --- the helper's calls ---
 
-    def _on_leased(self, lease: Lease, queue: str, payload: bytes, attempts_left: int) -> None:
+    def _on_leased(self, lease: Lease, queue: str, payload: bytes, attempts_left: int, sent_s: float) -> None:
         try:
             delivery = Delivery(lease, messages.decode(payload), is_last_attempt=not attempts_left)
         except ValueError as error:
             self._calls.append(("end", lease, internals.failure(End.DEAD_LETTER, error)))
             return
         self._run_posted()
-        if (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
+        if self._read_s - sent_s > READ_WITHIN_S:
+            self._calls.append(("end", lease, _RETURNED))
+        elif (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
             self._adopt(earlier, lease)
         elif (outcome := self._remembered.get(delivery.identity)) is not None:
             self._calls.append(("end", lease, outcome))

@@ -48,8 +48,11 @@ def revoke_memory_s() -> float:
 
 def pool_slots(consumer: WorkerConsumer) -> int:
     """Returns how many tasks can run at once. An autoscaler grows the pool only for tasks that have arrived."""
-    autoscaler = getattr(consumer.controller, "autoscaler", None)
-    return int(autoscaler.max_concurrency if autoscaler else consumer.pool.num_processes)
+    if (autoscaler := getattr(consumer.controller, "autoscaler", None)) is not None:
+        return int(autoscaler.max_concurrency)
+    # Before 5.7, the gevent pool's `num_processes` counts the tasks that are running.
+    pool = consumer.pool
+    return int(pool._pool.size if pool.is_green else pool.num_processes)
 
 
 def intercept_requests(consumer: WorkerConsumer, receiver: Callable[[Request], None]) -> Callable[[Request], None]:
@@ -352,6 +355,11 @@ class BeatService:
     def save(self) -> None:
         """Stores the entries' last runs, which beat does only every three minutes."""
         self._service.scheduler._do_sync()
+
+    @property
+    def entries(self) -> Mapping[str, BeatEntry]:
+        """By name. A change to an entry's `last_run_at` takes effect only before the scheduler's first tick."""
+        return dict(self._service.scheduler.schedule)
 
     def take_back(self, entry: BeatEntry) -> None:
         """Makes an entry due again. A scheduler counts a run before it sends the task."""

@@ -5,6 +5,7 @@
 | `configure(options, name)`    | the first call                                                               |
 | `schedule(names, schedules)`  | the second call: register these jobs, and pass on their ticks                |
 | `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
+| `read(leases)`                | the worker has seen these jobs; the helper takes back those that it has not  |
 | `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
 | `start(lease, has_started)`   | the task goes to the pool; with False, the pool has dropped it unstarted     |
 | `end(lease, outcome)`         | report this to the cluster                                                   |
@@ -15,7 +16,7 @@
 
 | The helper calls                            | Meaning                                                        |
 |---------------------------------------------|----------------------------------------------------------------|
-| `leased(lease, queue, payload, attempts)`   | a job has arrived                                              |
+| `leased(lease, queue, payload, …)`          | a job has arrived, with its attempts left and the current time |
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
 | `heard(broadcasts, cursor)`                 | the data of broadcasts                                         |
@@ -33,6 +34,10 @@ from typing import Any, NamedTuple
 # A job is a Celery message if its content type begins with this.
 CONTENT_TYPE = "application/vnd.celery"
 WORKER_LOST_CLASS = "billiard.exceptions.WorkerLostError"
+
+# A worker that is blocked or frozen must not keep jobs from other workers. It ignores a job that it reads later than
+# this after the helper has sent it, and the helper takes back a job that is unread after twice as long.
+READ_WITHIN_S = 1.0
 
 # An execution's id and a fencing token.
 Lease = tuple[int, int]

@@ -11,13 +11,11 @@ how long a Celery worker remembers a revoke, and after that an application may u
 import hashlib
 import time
 from collections.abc import Iterable
-from datetime import timedelta
 
 from raftsched.celery import internals
 from raftsched.celery.messages import Message
 from raftsched.model import limits
 
-KEEP = timedelta(days=365)
 # The property of a message that has the time of its send, in seconds since the epoch.
 SENT_PROPERTY = "timestamp"
 _PREFIX = "celery/revoked/"

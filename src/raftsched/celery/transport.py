@@ -95,7 +95,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     def _broadcast(self, message: Message, exchange: str, routing_key: str) -> None:
         broker, exchange_type = self.connection.broker, self.typeof(exchange).type
         if broadcasts.is_control(exchange) and exchange_type == "fanout" and (task_ids := _revoked_by(message)):
-            broker.revoke(task_ids)
+            broker.put_keys(revokes.keys_of(task_ids))
         broker.publish(broadcasts.topic_of(exchange, exchange_type, routing_key), messages.encode(message)[0])
 
     def queue_bind(

@@ -6,7 +6,7 @@ import pytest
 from celery import chain, chord, states
 from celery.exceptions import ChordError, OperationalError, WorkerLostError
 
-from raftsched.client import JobState
+from raftsched.client import ExecutionState, JobState
 from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
@@ -155,3 +155,17 @@ def test_a_task_that_always_kills_its_process_ends_its_chord(shop: Shop) -> None
     until(result.ready, "the chord has ended", 300)
     assert isinstance(result.result, ChordError)
     assert shop.starts == {"poison": 10}
+
+
+def test_a_frozen_worker_keeps_no_task_from_the_others(shop: Shop) -> None:
+    frozen = shop.start_worker("--pool=threads")
+    frozen.freeze()
+    names = [f"task-{number}" for number in range(4)]
+    results = [shop.send("note", name) for name in names]
+    until(lambda: list(shop.client.find_executions(state=ExecutionState.RUNNING)), "its helper has leased a task")
+    other = shop.start_worker("--pool=solo")
+    assert [shop.get(result) for result in results] == names
+    assert other.terminate() == 0
+    frozen.thaw()
+    assert shop.get(shop.send("note", "afterwards")) == "afterwards"
+    assert shop.starts == dict.fromkeys([*names, "afterwards"], 1)

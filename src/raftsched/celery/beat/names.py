@@ -1,5 +1,7 @@
 """The names under which an application's periodic tasks appear in the cluster."""
 
+import uuid
+
 from raftsched.celery.options import Options, application_of, handler_of
 
 # The queue of ticks and of beat's lease. It is apart from the tasks' queues, so that a backlog delays no tick.
@@ -19,3 +21,7 @@ class Names:
     def schedule(self, entry_name: str) -> str:
         """Returns the name of an entry's job. It is its handler too, so only workers with that entry get ticks."""
         return handler_of(f"beat:{self._main}:{entry_name}")
+
+    def last_run_key(self, entry_name: str) -> str:
+        """Returns the dedup key that has the time at which beat has last sent the entry."""
+        return f"celery/last-run/{uuid.uuid5(uuid.NAMESPACE_URL, self.schedule(entry_name))}"

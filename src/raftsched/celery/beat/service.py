@@ -4,13 +4,14 @@ Beat usually imports the transport for its banner, and so waits for the lease be
 the import happens only within its first send, so each new connection also looks for a beat among its callers.
 
 No check can prevent a send by a process that freezes just after that check. So a send's request id is derived from the
-entry's last run. If the next holder loads the same state and repeats the send, the cluster creates no second job.
+entry's last run. If the next holder repeats the send, the cluster creates no second job.
 """
 
 import logging
 import time
 import uuid
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 from raftsched.celery import internals
@@ -69,6 +70,10 @@ class LeasedBeat:
         self._term: int | None = None
         # The identity of this scheduler's latest send, by the entry's name.
         self._sent: dict[str, str] = {}
+        # The default scheduler keeps its last runs in a file, which other machines do not see. So they are stored in
+        # the cluster too, and read before the first tick of each term.
+        self._has_local_state = internals.is_default_scheduler(service.scheduler_name)
+        self._needs_last_runs = False
 
     def begin(self) -> None:
         sends.guard.set(self._require_lease)
@@ -77,7 +82,7 @@ class LeasedBeat:
             self._service.intercept(self._tick, self._send)
         else:
             self._load()
-        if not internals.is_default_scheduler(self._service.scheduler_name):
+        if not self._has_local_state:
             self._warn_of_schedules()
 
     def _warn_of_schedules(self) -> None:
@@ -100,6 +105,7 @@ class LeasedBeat:
         logger.info("beat holds its lease")
         self._term, self._sent = term, {}
         self._service.load()
+        self._needs_last_runs = self._has_local_state
         self._service.intercept(self._tick, self._send)
         return True
 
@@ -118,12 +124,31 @@ class LeasedBeat:
         """Returns for how long beat may sleep."""
         try:
             self._require_lease()
+            if self._needs_last_runs and not self._read_last_runs():
+                return _PAUSE_S
             return tick(*args, **kwargs)
         except LeaseLost:
             logger.warning("beat sends nothing until it holds its lease")
         if self._load():
             self._service.announce()
         return 0.0
+
+    def _read_last_runs(self) -> bool:
+        """Returns False if the cluster is unavailable."""
+        try:
+            for name, entry in self._service.entries.items():
+                if stored := self._broker.get_key(self._names.last_run_key(name)):
+                    entry.last_run_at = datetime.fromisoformat(stored.decode())
+        except BrokerUnavailable as error:
+            logger.debug("beat has not read its last runs: %s", error)
+            return False
+        self._needs_last_runs = False
+        return True
+
+    def _store_last_run(self, name: str) -> None:
+        if self._has_local_state:
+            last_run = self._service.entries[name].last_run_at.isoformat()
+            self._broker.put_keys({self._names.last_run_key(name): last_run.encode()})
 
     def _send(self, apply_async: Callable[..., Any], entry: BeatEntry, *args: Any, **kwargs: Any) -> Any:
         """Tries for as long as the term lasts. After that, the entry stays due for the next holder."""
@@ -135,6 +160,7 @@ class LeasedBeat:
                     return None
                 with sends.repeatable(identity):
                     result = apply_async(entry, *args, **kwargs)
+                self._store_last_run(entry.name)
             except Exception as error:
                 if not any(isinstance(one, BrokerUnavailable | LeaseLost) for one in (error, *causes_of(error))):
                     raise

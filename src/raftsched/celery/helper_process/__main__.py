@@ -73,6 +73,7 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
             awaited: list[asyncio.Future[Any]] = [parent.ended, *duties]
             while parent.is_alive():
                 parent.tick()
+                leases.take_back_unread()
                 await asyncio.wait(awaited, timeout=_TICK_S, return_when=asyncio.FIRST_COMPLETED)
                 for duty in duties:
                     if duty.done():

@@ -3,12 +3,14 @@
 import asyncio
 import contextlib
 import logging
+import math
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
 from raftsched.celery.helper_process.parent import Parent
-from raftsched.celery.protocol import CONTENT_TYPE, WORKER_LOST_CLASS, End, Lease, Outcome
+from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, WORKER_LOST_CLASS, End, Lease, Outcome
 from raftsched.client import Client, Context, RaftschedError, StopReason, Worker
 from raftsched.client.errors import ExecutionFinished, LeaseOver, Unavailable
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
@@ -28,6 +30,8 @@ class _Held:
     context: Context
     # The Celery worker's outcome.
     outcome: asyncio.Future[Outcome]
+    # When the job was sent to the worker; infinite once the worker has read it.
+    unread_since_s: float
     # Set by the worker's `claim`. The result says whether this lease has got the claim.
     claim: asyncio.Task[bool] | None = None
     # Whether the worker has passed the task to its pool.
@@ -45,6 +49,8 @@ class Leases:
         # Set when the Celery worker first names a queue, or ends. A session needs a queue.
         self._may_begin = asyncio.Event()
         self._is_stopping = False
+        # What the Celery worker has asked for. The session has 0 instead while that worker does not read.
+        self._concurrency = 0
         worker.fallback(self._carry)
 
     async def run(self) -> None:
@@ -62,7 +68,8 @@ class Leases:
             self.on_end(lease, _WORKER_DIED if has_died and held.has_started else _RETURNED)
 
     def on_serve(self, queues: tuple[str, ...], concurrency: int) -> None:
-        self._worker.reconfigure(queues=queues or None, concurrency=concurrency if queues else 0)
+        self._concurrency = concurrency if queues else 0
+        self._worker.reconfigure(queues=queues or None, concurrency=self._concurrency)
         if queues:
             self._may_begin.set()
             return
@@ -71,6 +78,19 @@ class Leases:
             if held.claim is None and not held.has_started:
                 self._parent.call("lost", lease)
                 self.on_end(lease, _RETURNED)
+
+    def take_back_unread(self) -> None:
+        """Call it periodically."""
+        before_s = time.monotonic() - 2 * READ_WITHIN_S
+        for lease in [lease for lease, held in self._held.items() if held.unread_since_s < before_s]:
+            self._worker.reconfigure(concurrency=0)
+            self.on_end(lease, _RETURNED)
+
+    def on_read(self, leases: list[Lease]) -> None:
+        for held in filter(None, map(self._held.get, leases)):
+            held.unread_since_s = math.inf
+        if self._worker.concurrency != self._concurrency:
+            self._worker.reconfigure(concurrency=self._concurrency)
 
     def on_claim(self, lease: Lease, revoke_key: str) -> None:
         if (held := self._held.get(lease)) is not None:
@@ -105,13 +125,14 @@ class Leases:
         if not context.content_type.startswith(CONTENT_TYPE):
             # The cluster then offers this handler's jobs only to other workers, so native tasks can share the queue.
             raise ReportedFailure(Report("a Celery worker cannot run this job", classes=(HANDLER_MISSING_CLASS,)))
-        lease = context.execution_id, context.token
-        held = self._held[lease] = _Held(context, asyncio.get_running_loop().create_future())
+        lease, sent_s = (context.execution_id, context.token), time.monotonic()
+        held = self._held[lease] = _Held(context, asyncio.get_running_loop().create_future(), sent_s)
         try:
             if self._is_stopping:
                 self.on_end(lease, _RETURNED)
             else:
-                self._parent.call("leased", lease, context.queue, payload, context.max_attempts - context.attempt)
+                attempts_left = context.max_attempts - context.attempt
+                self._parent.call("leased", lease, context.queue, payload, attempts_left, sent_s)
             return await self._report(held, await self._outcome(lease, held))
         finally:
             del self._held[lease]

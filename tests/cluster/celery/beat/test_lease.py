@@ -4,10 +4,13 @@ import itertools
 import os
 import signal
 from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
 
 import psutil
 import pytest
+from celery import Celery
+from celery.beat import PersistentScheduler
 
 from raftsched.client import ExecutionState, JobState
 from tests.cluster.celery.beat.support import every, senders, sent, start_beat, use_django, wait_logged
@@ -52,6 +55,22 @@ def test_of_two_django_beats_one_sends_and_the_other_takes_over_when_it_is_kille
     assert second.terminate() == 0
     assert turns(shop) == [first.pid, second.pid]
     assert lease_states(shop) == {JobState.SUCCEEDED}
+
+
+def test_the_next_holder_continues_from_the_last_run_without_a_shared_file(new_shop: NewShop, node: Cluster) -> None:
+    """By its own file, each beat would take the hourly entry for overdue."""
+    shop = new_shop(node, {"beat": False}, beat_schedule=every(0.3, "often") | every(3_600, "hourly"))
+    for number in range(2):
+        with Celery(set_as_current=False) as app:
+            scheduler = PersistentScheduler(app, schedule_filename=str(shop.directory / f"beat{number}"))
+            scheduler.add(
+                name="hourly", task="shop.note", schedule=3_600, last_run_at=app.now() - timedelta(days=1 + number)
+            )
+            scheduler.close()
+        beat = start_beat(shop)
+        wait_sending(shop, beat)
+        assert beat.terminate() == 0
+    assert senders(shop, "hourly") == [shop.processes[0].pid]
 
 
 @pytest.mark.soak
