@@ -33,8 +33,8 @@ _TIMEOUT_RESOLUTION_S = 0.02
 # A batch costs about as much as five sends. So batches begin this far apart for each concurrent call beyond the first
 # few, which is about the time that the node needs for those calls anyway.
 _FEW_CALLS = 6
-_GAP_PER_CALL_S = 0.0005
-_MANY_CALLS = 26
+_GAP_PER_CALL_S = 0.0007
+_MANY_CALLS = 20
 # The recent peak of concurrent calls, up to `_MANY_CALLS`, decays by this factor with each batch.
 _DECAY = 0.95
 

@@ -65,6 +65,6 @@ async def test_only_many_concurrent_calls_make_batches_wait(tmp_path: Path) -> N
             return batches.gap_s
 
         assert await gap_after(concurrent=6, times=20) == 0
-        assert await gap_after(concurrent=20, times=1) == pytest.approx(0.007)
-        assert await gap_after(concurrent=200, times=1) == pytest.approx(0.01)
+        assert await gap_after(concurrent=16, times=1) == pytest.approx(0.007)
+        assert await gap_after(concurrent=200, times=1) == pytest.approx(0.0098)
         assert await gap_after(concurrent=1, times=30) == 0
