@@ -104,7 +104,8 @@ _SERVICES: dict[str, dict[Rule, str]] = {
     },
     "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
     "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
-    "Broadcast": {_ANYONE: "ReceiveBroadcasts", Rule((ROLE_EDITOR, ROLE_WORKER)): "PublishBroadcasts"},
+    # Workers may obey broadcasts, so a role that cannot create jobs cannot publish either.
+    "Broadcast": {_ANYONE: "ReceiveBroadcasts", _EDIT: "PublishBroadcasts"},
     "Child": {
         _ANYONE: "ListChildren GetJournal",
         _START: "SignalJob",

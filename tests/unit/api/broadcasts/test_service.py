@@ -187,9 +187,9 @@ async def test_a_token_that_is_revoked_during_a_poll_gets_no_message(tmp_path: P
             await poll
 
 
-async def test_a_worker_needs_no_quorum_while_roles_are_enforced(tmp_path: Path) -> None:
+async def test_an_application_needs_no_quorum_while_roles_are_enforced(tmp_path: Path) -> None:
     async with two_teams(tmp_path) as teams:
-        worker = await teams.client(Role.WORKER)
+        worker = await teams.client(Role.APPLICATION)
         teams.api.core.has_quorum, teams.api.core.health = False, cluster_pb2.NODE_HEALTH_NO_QUORUM
         cursor = await cursor_of(worker)
         await worker.publish_broadcasts([PING])
