@@ -97,7 +97,8 @@ def has_started(request: Request) -> bool:
 def is_cold_shutdown() -> bool:
     from celery.worker import state
 
-    return bool(state.should_terminate)
+    # The value is an exit status, which may be 0.
+    return state.should_terminate is not None and state.should_terminate is not False
 
 
 def has_rate_limit(consumer: WorkerConsumer, task_name: object) -> bool:
