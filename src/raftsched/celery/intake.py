@@ -34,13 +34,14 @@ from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.messages import Message
+from raftsched.celery.options import handler_of
 from raftsched.celery.protocol import READ_WITHIN_S, Call, End, Lease, Outcome
 
 logger = logging.getLogger(__name__)
 
 # A task that finds no slot for this long goes back to the cluster, for another worker.
 _LONGEST_WAIT_S = 0.5
-# The most messages in the stage RECEIVED, if `worker_prefetch_multiplier` is 0.
+# The most messages in the stage RECEIVED. For tasks, `worker_prefetch_multiplier` sets a lower limit.
 _MAX_RECEIVED = 10_000
 _MAX_REMEMBERED = 10_000
 # A helper that dies sooner than this after its start would do so again, so the worker ends.
@@ -118,11 +119,13 @@ class Intake:
         self._by_tag: dict[object, Delivery] = {}
         self._by_execution: dict[int, Delivery] = {}
         self._stages: dict[Stage, dict[Delivery, None]] = {stage: {} for stage in Stage}
-        self._unleased = 0
+        # How many of them have lost their lease, and how many are messages for other consumers.
+        self._unleased = self._not_tasks = 0
         # The latest final outcomes, by identity. If a session is lost before the cluster has confirmed one, the job may
         # come back to this worker.
         self._remembered: OrderedDict[tuple[int, str], Outcome] = OrderedDict()
         self._lookahead = Lookahead()
+        self._may_claim_ahead = not _wants_no_prefetch(consumer)
         # Work for the main loop, and the sockets that wake it.
         self._posted: deque[Callable[[], None]] = deque()
         self._wake_reader, self._wake_writer = socket.socketpair()
@@ -192,6 +195,7 @@ class Intake:
 
     def _start_helper(self) -> None:
         self._helper = self._broker.helper = Helper(self._broker.options, self._consumer.hostname)
+        self._helper.call("tasks", {handler_of(name) for name in self._consumer.app.tasks})
         self._helper.call("schedule", self._entries.names, self._entries.schedules)
         self._helper_started_s, self._served, self._topics = time.monotonic(), (), ()
 
@@ -285,7 +289,7 @@ class Intake:
         """Starts and claims what the pool has room for, and tells the helper how many leases to hold."""
         consumer, stages, self.is_serving = self._consumer, self._stages, True
         slots = internals.pool_slots(consumer)
-        ahead = 0 if _wants_no_prefetch(consumer) else self._lookahead.ahead(slots)
+        ahead = self._lookahead.ahead(slots) if self._may_claim_ahead else 0
         starting = []
         while stages[Stage.CLAIMED] and len(stages[Stage.RUNNING]) < slots:
             starting.append(delivery := next(iter(stages[Stage.CLAIMED])))
@@ -295,7 +299,8 @@ class Intake:
         for _ in range(min(len(stages[Stage.WAITING]), slots + ahead - taken)):
             self._move(delivery := next(iter(stages[Stage.WAITING])), Stage.CLAIMING)
             self._calls.append(("claim", delivery.lease, revokes.key_of(delivery.request.id)))
-        kept = min(len(stages[Stage.RECEIVED]), slots * consumer.prefetch_multiplier or _MAX_RECEIVED)
+        prefetch = slots * consumer.prefetch_multiplier or _MAX_RECEIVED
+        kept = min(len(stages[Stage.RECEIVED]), prefetch + self._not_tasks, _MAX_RECEIVED)
         self._call_helper(concurrency=max(0, slots + ahead + kept - self._unleased))
         for delivery in starting:
             self._to_pool(delivery.request)
@@ -339,6 +344,7 @@ class Intake:
         else:
             self._by_tag[lease] = self._by_execution[lease[0]] = delivery
             self._stages[Stage.RECEIVED][delivery] = None
+            self._not_tasks += "task" not in delivery.message["headers"]
             self._deliver(delivery, self._queues[queue])
 
     def _deliver(self, delivery: Delivery, queue: str) -> None:
@@ -478,6 +484,7 @@ class Intake:
         del self._by_tag[delivery.tag], self._by_execution[delivery.lease[0]]
         del self._stages[delivery.stage][delivery]
         self._unleased -= not delivery.is_leased
+        self._not_tasks -= "task" not in delivery.message["headers"]
         if delivery.watch is not None:
             delivery.watch.close()
             delivery.watch = None
@@ -494,7 +501,9 @@ class Intake:
 
 
 def _wants_no_prefetch(consumer: WorkerConsumer) -> bool:
-    return bool(consumer.prefetch_multiplier == 1 or consumer.app.conf.get("worker_disable_prefetch"))
+    """A long task in the solo pool would keep the worker from returning what it has claimed ahead."""
+    is_disabled = consumer.prefetch_multiplier == 1 or consumer.app.conf.get("worker_disable_prefetch")
+    return bool(is_disabled) or internals.is_solo(consumer)
 
 
 def _cancels_on_loss(consumer: WorkerConsumer) -> bool:

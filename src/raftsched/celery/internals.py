@@ -29,7 +29,7 @@ BeatEntry = Any
 _BEAT_LOOP = inspect.unwrap(beat.Service.start).__code__
 _HEADING_BYTES = 1_024
 # The errors with which a pool reports the end of a task's process.
-_KILLED = (WorkerLostError, Terminated, SystemExit)
+_KILLED = (WorkerLostError, Terminated, SystemExit, KeyboardInterrupt)
 _SUCCEEDED = Outcome(End.SUCCEEDED)
 _RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had finished or is retried")
 
@@ -53,6 +53,13 @@ def pool_slots(consumer: WorkerConsumer) -> int:
     # Before 5.7, the gevent pool's `num_processes` counts the tasks that are running.
     pool = consumer.pool
     return int(pool._pool.size if pool.is_green else pool.num_processes)
+
+
+def is_solo(consumer: WorkerConsumer) -> bool:
+    """Whether tasks run on the worker's main loop."""
+    from celery.concurrency.solo import TaskPool
+
+    return isinstance(consumer.pool, TaskPool)
 
 
 def intercept_requests(consumer: WorkerConsumer, receiver: Callable[[Request], None]) -> Callable[[Request], None]:
@@ -219,14 +226,16 @@ class Watch:
         self._is_requeued |= bool(requeue) and not self._request.acknowledged
         original(requeue=requeue)
 
-    def _on_success(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    def _on_success(self, original: Callable[..., Any], returned: Any, **kwargs: Any) -> Any:
         """The pool calls this for an error of the task too, and Celery then calls `on_failure`."""
         try:
-            result = original(*args, **kwargs)
+            result = original(returned, **kwargs)
         except BaseException as error:
             self._crashed(error)
             raise
-        self._on_end(Outcome(End.RETURNED) if self._request._already_cancelled else _SUCCEEDED)
+        # A killed greenlet returns without a run time. A shutdown also cancels tasks that have finished meanwhile.
+        _, _, run_time_s = returned
+        self._on_end(Outcome(End.RETURNED) if run_time_s is None and self._request._already_cancelled else _SUCCEEDED)
         return result
 
     def _on_timeout(self, original: Callable[..., Any], soft: bool, timeout: float) -> Any:
@@ -246,7 +255,7 @@ class Watch:
 
     def _outcome_of(self, error: BaseException, info: ExceptionInfo | None) -> Outcome:
         request = self._request
-        if request._already_cancelled or (isinstance(error, _KILLED) and is_cold_shutdown()):
+        if isinstance(error, _KILLED) and (request._already_cancelled or is_cold_shutdown()):
             # A cold shutdown has killed the task, and has stored no failure. The next worker decides about it.
             return Outcome(End.RETURNED)
         if self._is_requeued:

@@ -3,7 +3,8 @@
 | The worker calls              | Meaning                                                                      |
 |-------------------------------|------------------------------------------------------------------------------|
 | `configure(options, name)`    | the first call                                                               |
-| `schedule(names, schedules)`  | the second call: register these jobs, and pass on their ticks                |
+| `tasks(handlers)`             | the handlers of the application's tasks                                      |
+| `schedule(names, schedules)`  | register these jobs, and pass on their ticks                                 |
 | `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
 | `read(leases)`                | the worker has seen these jobs; the helper takes back those that it has not  |
 | `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |

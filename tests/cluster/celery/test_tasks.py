@@ -54,10 +54,13 @@ def test_a_failure_is_a_dead_letter_with_its_own_class_and_can_be_replayed(serve
     (execution,) = served.client.find_executions(text=result.id, error_class="CardDeclined")
     assert execution.error.startswith("tests.cluster.celery.tasks.CardDeclined: the card of ada has expired\n")
     assert "in charge" in execution.error
-    served.release("ada")
+    message = json.loads(served.client.get(execution.job_id).payload)
+    message["body"][0] = ["ada's other card"]
+    served.release("ada's other card")
+    served.client.update(execution.job_id, payload=message)
     served.client.replay([execution.id])
     until(lambda: served.app.AsyncResult(result.id).state == states.SUCCESS)
-    assert served.starts["ada"] == 2
+    assert (served.starts["ada"], served.starts["ada's other card"]) == (1, 1)
 
 
 def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> None:

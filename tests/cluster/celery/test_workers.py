@@ -87,6 +87,18 @@ def test_terminate_and_a_cold_shutdown_end_running_tasks(shop: Shop) -> None:
     assert shop.starts == {"revoked": 1, "early": 1, "late": 2}
 
 
+def test_a_task_that_ends_during_a_soft_shutdown_has_succeeded(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, worker_soft_shutdown_timeout=3)
+    worker = shop.start_worker()
+    results = [shop.send("hold", "early", ignore_result=True), shop.send("hold_late", "late")]
+    shop.wait_started("early", "late")
+    os.kill(worker.pid, signal.SIGQUIT)
+    until(lambda: "Soft Shutdown" in worker.tail())
+    shop.release("early", "late")
+    until(lambda: not worker.alive)
+    assert [job.state for result in results for job in shop.jobs(result.id)] == [JobState.SUCCEEDED] * 2
+
+
 def test_a_warm_shutdown_returns_a_task_for_which_the_pool_had_no_process(shop: Shop) -> None:
     worker = shop.start_worker("--concurrency=1")
     stubborn = shop.send("stubborn", "busy")

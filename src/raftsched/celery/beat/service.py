@@ -138,7 +138,8 @@ class LeasedBeat:
         try:
             for name, entry in self._service.entries.items():
                 if stored := self._broker.get_key(self._names.last_run_key(name)):
-                    entry.last_run_at = datetime.fromisoformat(stored.decode())
+                    # With only its offset from UTC, Celery before 5.7 would miss a change of the clocks.
+                    entry.last_run_at = datetime.fromisoformat(stored.decode()).astimezone(self._service.app.timezone)
         except BrokerUnavailable as error:
             logger.debug("beat has not read its last runs: %s", error)
             return False

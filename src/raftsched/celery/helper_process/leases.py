@@ -46,6 +46,7 @@ class Leases:
         self._worker = worker
         self._client = client
         self._held: dict[Lease, _Held] = {}
+        self._task_handlers: set[str] = set()
         # Set when the Celery worker first names a queue, or ends. A session needs a queue.
         self._may_begin = asyncio.Event()
         self._is_stopping = False
@@ -66,6 +67,9 @@ class Leases:
         has_died = not self._parent.ended.result()
         for lease, held in self._held.items():
             self.on_end(lease, _WORKER_DIED if has_died and held.has_started else _RETURNED)
+
+    def on_tasks(self, handlers: set[str]) -> None:
+        self._task_handlers = handlers
 
     def on_serve(self, queues: tuple[str, ...], concurrency: int) -> None:
         self._concurrency = concurrency if queues else 0
@@ -122,7 +126,8 @@ class Leases:
         return is_first
 
     async def _carry(self, context: Context, payload: bytes) -> str | None:
-        if not context.content_type.startswith(CONTENT_TYPE):
+        # An edit of a Celery message may have changed its content type.
+        if context.handler not in self._task_handlers and not context.content_type.startswith(CONTENT_TYPE):
             # The cluster then offers this handler's jobs only to other workers, so native tasks can share the queue.
             raise ReportedFailure(Report("a Celery worker cannot run this job", classes=(HANDLER_MISSING_CLASS,)))
         lease, sent_s = (context.execution_id, context.token), time.monotonic()
