@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from time import monotonic
-from typing import Any
+from typing import Any, cast
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -25,6 +25,7 @@ from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
 from raftsched.api.calls.large_responses import READS_OF_VALUES, LargeResponses
+from raftsched.api.calls.lasting_context import LastingContext
 from raftsched.api.calls.send_streams import SendStreams
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.metrics.calls import CallMeters
@@ -125,7 +126,8 @@ class CallInterceptor(Interceptor):
             is_stream = handler.request_streaming or handler.response_streaming
             behaviour = partial(self._access.stream if is_stream else self._access.unary, method, behaviour)
 
-        async def wrapped(request: Any, context: RpcContext) -> Any:
+        async def wrapped(request: Any, grpc_context: RpcContext) -> Any:
+            context = cast("RpcContext", LastingContext(grpc_context))
             async with self._map_errors(context, method):
                 if isinstance(request, DecodeError | RaftschedError):
                     raise request

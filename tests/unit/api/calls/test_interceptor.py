@@ -11,6 +11,7 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
+from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.model.errors import Code, JobNotFound, NameTaken, NoQuorum, RaftschedError
 from raftsched.v1 import job_pb2, job_pb2_grpc, worker_pb2, worker_pb2_grpc
@@ -273,3 +274,18 @@ async def test_writing_to_a_disconnected_stream_is_not_logged_as_an_error(caplog
         call.cancel()
         await asyncio.wait_for(ended.wait(), DEADLINE_S)
     assert own_records(caplog) == []
+
+
+async def test_work_that_outlives_its_call_still_knows_the_caller() -> None:
+    """With gRPC's own context, this kills the process."""
+    calls: asyncio.Queue[Any] = asyncio.Queue()
+
+    async def get_job(_request: job_pb2.GetJobRequest, context: Any) -> job_pb2.GetJobResponse:
+        calls.put_nowait(context)
+        return await asyncio.Future()
+
+    async with serving(get_job) as channel:
+        call = job_pb2_grpc.JobServiceStub(channel).GetJob(job_pb2.GetJobRequest(id=1))
+        context = await calls.get()
+        call.cancel()
+    assert caller_of(context).address == "127.0.0.1"
