@@ -177,11 +177,15 @@ def selector_from(function_of_select: Callable[[str], Any]) -> selectors.BaseSel
 # The signals that ask a program to stop, and the signal that asks it to read its files again, if there is one.
 STOP_SIGNALS: tuple[signal.Signals, ...]
 HANGUP_SIGNALS: tuple[signal.Signals, ...]
+# The signal that asks a program to quit without finishing its work, if there is one.
+QUIT_SIGNALS: tuple[signal.Signals, ...]
 if sys.platform == "win32":
     # Signal 21 is SIGBREAK, which Ctrl-Break sends.
     STOP_SIGNALS, HANGUP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.Signals(21)), ()
+    QUIT_SIGNALS = ()
 else:
     STOP_SIGNALS, HANGUP_SIGNALS = (signal.SIGTERM, signal.SIGINT), (signal.SIGHUP,)
+    QUIT_SIGNALS = (signal.SIGQUIT,)
 
 
 def handle_signal(number: int, action: Callable[[], None]) -> Callable[[], object]:

@@ -18,6 +18,7 @@ from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.relay import Relay
 from raftsched.celery.options import Options
 from raftsched.client import Client, RaftschedError, TlsFiles
+from raftsched.system import HANGUP_SIGNALS, QUIT_SIGNALS, STOP_SIGNALS
 
 _TICK_S = 0.25
 # The timeout of one call. Calls that must not be lost are repeated.
@@ -91,7 +92,7 @@ async def _serve_configured(parent: Parent, options: Options, name: str) -> None
 def main() -> None:
     # A service manager may signal all processes of the service. The leases must last while the worker finishes its
     # tasks, so only the worker's own end stops the helper.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT):
+    for number in (*STOP_SIGNALS, *HANGUP_SIGNALS, *QUIT_SIGNALS):
         signal.signal(number, signal.SIG_IGN)
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     descriptor, worker_pid = map(int, sys.argv[1:])

@@ -151,6 +151,7 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "GetJournal",
         "GetResult",
         "ListChildren",
+        "ReceiveBroadcasts",
         "ReportSchedules",
         "SpawnChildren",
         "WhoAmI",

@@ -41,6 +41,8 @@ READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup")
 # Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
 UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren", "ReportSchedules"}
+# Broadcasts are never stored.
+UNAUDITED |= {"PublishBroadcasts", "ReceiveBroadcasts"}
 # These changes are made by Raft, not by a command. They have separate tests below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 # The audit records of these calls are built from their plan, in `ensured_record`.
