@@ -12,6 +12,7 @@ from raftsched.api.access.guard import Behaviour
 from raftsched.api.calls.callers import presented_caller
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
+from raftsched.api.calls.lasting_context import LastingContext
 from raftsched.api.metrics.calls import CallMeters, code_name
 from raftsched.model.errors import Code, TooManyRequests
 from raftsched.model.limits import BULK_MAX_REQUESTS
@@ -25,12 +26,12 @@ MAX_STREAMS = 10_000
 _COUNTED_AS = "/raftsched.v1.JobService/CreateJob"
 
 
-class _MessageContext:
+class _MessageContext(LastingContext):
     """The context of a stream's current message. It caches what gRPC would compute again at each access."""
 
     def __init__(self, stream: RpcContext) -> None:
+        super().__init__(stream)
         self._metadata = [(key, value) for key, value in stream.invocation_metadata() or ()]
-        self._peer, self._auth = stream.peer(), stream.auth_context()
         self.caller = presented_caller(stream)
         # Each send has its own trace context.
         self.has_no_trace = True
@@ -38,12 +39,6 @@ class _MessageContext:
 
     def invocation_metadata(self) -> Any:
         return self._metadata
-
-    def peer(self) -> str:
-        return self._peer
-
-    def auth_context(self) -> Any:
-        return self._auth
 
     def time_remaining(self) -> float | None:
         return None if self.deadline_s is None else self.deadline_s - monotonic()
