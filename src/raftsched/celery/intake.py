@@ -30,12 +30,13 @@ from celery.platforms import EX_FAILURE
 
 from raftsched.celery import helper, internals, messages, revokes
 from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.broker import Broker
 from raftsched.celery.helper import Helper
 from raftsched.celery.internals import Request, Watch, WorkerConsumer
 from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.messages import Message
 from raftsched.celery.options import handler_of
-from raftsched.celery.protocol import READ_WITHIN_S, Call, End, Lease, Outcome
+from raftsched.celery.protocol import CANCELLED, READ_WITHIN_S, RETURNED, SUCCEEDED, Call, End, Lease, Outcome
 
 logger = logging.getLogger(__name__)
 
@@ -46,7 +47,6 @@ _MAX_RECEIVED = 10_000
 _MAX_REMEMBERED = 10_000
 # A helper that dies sooner than this after its start would do so again, so the worker ends.
 _SHORTEST_HELPER_LIFE_S = 2.0
-_RETURNED = Outcome(End.RETURNED)
 
 
 class Stage(Enum):
@@ -106,13 +106,13 @@ class Intake:
         internals.watch_decode_errors(consumer, self._on_refused)
         # The connection's transport, between `attach` and `detach`. The helper lives until `close`.
         self._transport: Any = None
-        self._broker: Any = None
         self._helper: Helper | None = None
         # When the helper was started, and when its calls were last read. Both processes have the same monotonic clock.
         self._helper_started_s = self._read_s = 0.0
         self._hub: Any = None
         self.is_serving = False
-        # Set by the first `attach`.
+        # Both are set by the first `attach`.
+        self._broker: Broker
         self._entries: PlainEntries
         # Every delivery is in each of these: by its tag, by its execution's id, and in the order in which it has
         # reached its stage.
@@ -229,11 +229,11 @@ class Intake:
         self._wake()
 
     def acknowledged(self, delivery_tag: object) -> None:
-        self._post_settlement(delivery_tag, Outcome(End.SUCCEEDED))
+        self._post_settlement(delivery_tag, SUCCEEDED)
 
     def rejected(self, delivery_tag: object, *, requeue: bool) -> None:
         refusal = internals.failure(End.DEAD_LETTER, Reject("the consumer has rejected the message"))
-        self._post_settlement(delivery_tag, _RETURNED if requeue else refusal)
+        self._post_settlement(delivery_tag, RETURNED if requeue else refusal)
 
     def _post_settlement(self, delivery_tag: object, outcome: Outcome) -> None:
         """It waits for the main loop, because Celery acknowledges a revoked task before it says that it is revoked."""
@@ -334,13 +334,13 @@ class Intake:
             return
         self._run_posted()
         if self._read_s - sent_s > READ_WITHIN_S:
-            self._calls.append(("end", lease, _RETURNED))
+            self._calls.append(("end", lease, RETURNED))
         elif (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
             self._adopt(earlier, lease)
         elif (outcome := self._remembered.get(delivery.identity)) is not None:
             self._calls.append(("end", lease, outcome))
         elif queue not in self._queues or earlier is not None:
-            self._calls.append(("end", lease, _RETURNED))
+            self._calls.append(("end", lease, RETURNED))
         else:
             self._by_tag[lease] = self._by_execution[lease[0]] = delivery
             self._stages[Stage.RECEIVED][delivery] = None
@@ -385,7 +385,7 @@ class Intake:
         except Exception as error:
             logger.exception("the state of the task %s cannot be stored", delivery.request.id)
             outcome = internals.failure(End.RETRIED, error)
-        self._end(delivery, outcome or Outcome(End.CANCELLED))
+        self._end(delivery, outcome or CANCELLED)
 
     def _on_lost(self, lease: Lease) -> None:
         if (delivery := self._current(lease)) is None or not delivery.is_leased:
@@ -405,7 +405,7 @@ class Intake:
         if delivery.stage is Stage.RUNNING:
             self._interrupt(delivery, delivery.request.terminate)
         elif delivery.stage is Stage.RECEIVED:
-            self._end(delivery, Outcome(End.CANCELLED))
+            self._end(delivery, CANCELLED)
         else:
             self._conclude(delivery, partial(internals.discard_as_revoked, delivery.request))
 
@@ -452,7 +452,7 @@ class Intake:
 
     def _on_revoked(self, request: object, **_signal: object) -> None:
         if (delivery := self._by_tag.get(internals.delivery_tag_of(request))) is not None:
-            self._end(delivery, Outcome(End.CANCELLED))
+            self._end(delivery, CANCELLED)
 
     def _on_unknown(self, message: Any, name: str, **_signal: object) -> None:
         self._on_refused(message, NotRegistered(name))
@@ -473,7 +473,7 @@ class Intake:
 
     def _return(self, deliveries: Iterable[Delivery]) -> None:
         for delivery in [one for one in deliveries if one.outcome is None]:
-            delivery.outcome = _RETURNED
+            delivery.outcome = RETURNED
             self._remove(delivery)
 
     def _remove(self, delivery: Delivery) -> None:

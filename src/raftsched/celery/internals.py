@@ -16,7 +16,7 @@ from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 
-from raftsched.celery.protocol import End, Outcome
+from raftsched.celery.protocol import RETURNED, SUCCEEDED, End, Outcome
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_names, truncate
 
 # A celery.worker.request.Request: one message of a task, in the worker's main process.
@@ -30,7 +30,6 @@ _BEAT_LOOP = inspect.unwrap(beat.Service.start).__code__
 _HEADING_BYTES = 1_024
 # The errors with which a pool reports the end of a task's process.
 _KILLED = (WorkerLostError, Terminated, SystemExit, KeyboardInterrupt)
-_SUCCEEDED = Outcome(End.SUCCEEDED)
 _RECOVERED = Outcome(End.SUCCEEDED, "its process has died, but the task had finished or is retried")
 
 
@@ -133,7 +132,7 @@ def fail_as_lost(request: Request, reason: str) -> Outcome:
     error = WorkerLostError(reason)
     if _has_stored_success(request):
         forget(request)
-        return _SUCCEEDED
+        return SUCCEEDED
     if request.task.acks_late:
         # `on_failure` would requeue it.
         forget(request)
@@ -235,7 +234,7 @@ class Watch:
             raise
         # A killed greenlet returns without a run time. A shutdown also cancels tasks that have finished meanwhile.
         _, _, run_time_s = returned
-        self._on_end(Outcome(End.RETURNED) if run_time_s is None and self._request._already_cancelled else _SUCCEEDED)
+        self._on_end(RETURNED if run_time_s is None and self._request._already_cancelled else SUCCEEDED)
         return result
 
     def _on_timeout(self, original: Callable[..., Any], soft: bool, timeout: float) -> Any:
@@ -257,9 +256,9 @@ class Watch:
         request = self._request
         if isinstance(error, _KILLED) and (request._already_cancelled or is_cold_shutdown()):
             # A cold shutdown has killed the task, and has stored no failure. The next worker decides about it.
-            return Outcome(End.RETURNED)
+            return RETURNED
         if self._is_requeued:
-            return Outcome(End.RETURNED) if isinstance(error, Reject) else failure(End.RETRIED, error, info)
+            return RETURNED if isinstance(error, Reject) else failure(End.RETRIED, error, info)
         if isinstance(error, (Retry, Ignore, *request.task.throws)):
             return Outcome(End.SUCCEEDED, _heading(type(error).__name__, error))
         return failure(End.DEAD_LETTER, error, info)

@@ -68,6 +68,9 @@ class Outcome(NamedTuple):
     classes: tuple[str, ...] = ()
 
 
+SUCCEEDED, CANCELLED, RETURNED = Outcome(End.SUCCEEDED), Outcome(End.CANCELLED), Outcome(End.RETURNED)
+
+
 def frame(call: Call) -> bytes:
     content = pickle.dumps(call, pickle.HIGHEST_PROTOCOL)
     return _LENGTH.pack(len(content)) + content

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from raftsched.celery.helper_process.parent import Parent
-from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, WORKER_LOST_CLASS, End, Lease, Outcome
+from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, RETURNED, WORKER_LOST_CLASS, End, Lease, Outcome
 from raftsched.client import Client, Context, RaftschedError, StopReason, Worker
 from raftsched.client.errors import ExecutionFinished, LeaseOver, Unavailable
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
@@ -21,7 +21,6 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _RETRY_PAUSE_S = 0.2
-_RETURNED = Outcome(End.RETURNED)
 _WORKER_DIED = Outcome(End.RETRIED, f"{WORKER_LOST_CLASS}: the Celery worker has died", (WORKER_LOST_CLASS,))
 
 
@@ -66,7 +65,7 @@ class Leases:
         self._worker.stop()
         has_died = not self._parent.ended.result()
         for lease, held in self._held.items():
-            self.on_end(lease, _WORKER_DIED if has_died and held.has_started else _RETURNED)
+            self.on_end(lease, _WORKER_DIED if has_died and held.has_started else RETURNED)
 
     def on_tasks(self, handlers: set[str]) -> None:
         self._task_handlers = handlers
@@ -81,14 +80,14 @@ class Leases:
         for lease, held in self._held.items():
             if held.claim is None and not held.has_started:
                 self._parent.call("lost", lease)
-                self.on_end(lease, _RETURNED)
+                self.on_end(lease, RETURNED)
 
     def take_back_unread(self) -> None:
         """Call it periodically."""
         before_s = time.monotonic() - 2 * READ_WITHIN_S
         for lease in [lease for lease, held in self._held.items() if held.unread_since_s < before_s]:
             self._worker.reconfigure(concurrency=0)
-            self.on_end(lease, _RETURNED)
+            self.on_end(lease, RETURNED)
 
     def on_read(self, leases: list[Lease]) -> None:
         for held in filter(None, map(self._held.get, leases)):
@@ -134,7 +133,7 @@ class Leases:
         held = self._held[lease] = _Held(context, asyncio.get_running_loop().create_future(), sent_s)
         try:
             if self._is_stopping:
-                self.on_end(lease, _RETURNED)
+                self.on_end(lease, RETURNED)
             else:
                 attempts_left = context.max_attempts - context.attempt
                 self._parent.call("leased", lease, context.queue, payload, attempts_left, sent_s)
