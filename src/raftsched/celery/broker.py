@@ -41,10 +41,11 @@ logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# After a send that took less than the first time, those of the next second try the fast path. The limits are such that
-# a slow cluster gets few sends twice, and that the fast path adds little to the send timeout.
-_QUICK_SEND_S, _QUICK_FOR_S, _QUICK_TIMEOUT_S = 0.1, 1.0, 0.5
-_QUICK_MAX_BYTES = 32 * 1024
+# A send tries the fast path if the previous send took less than _QUICK_SEND_S, and ended less than _QUICK_FOR_S ago. So
+# a slow cluster gets few sends twice.
+_QUICK_SEND_S, _QUICK_FOR_S = 0.1, 1.0
+# The limits of the fast path, which keep it from adding much to the send timeout.
+_QUICK_TIMEOUT_S, _QUICK_MAX_BYTES = 0.5, 32 * 1024
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 _TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
@@ -66,7 +67,7 @@ class Broker:
         self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
-        # By the monotonic clock. Threads share it without a lock, since either path is correct.
+        # Sends try the fast path until this monotonic time. Threads share it without a lock: either path is correct.
         self._quick_until_s = 0.0
 
     @property
@@ -105,7 +106,7 @@ class Broker:
         self._quick_until_s = ended_s + _QUICK_FOR_S if ended_s - began_s < _QUICK_SEND_S else 0.0
 
     def _send_again(self, request: bytes) -> bool:
-        """Spares a process that sends in a loop the SDK's failover, which costs a quarter of its CPU time."""
+        """Tries the fast path, which skips the SDK's failover and so saves a quarter of a sender's CPU time."""
         if len(request) > _QUICK_MAX_BYTES or tracing.spans:
             return False
         return blocking.run(self._pool.send_again(jobs.send_request(request), _QUICK_TIMEOUT_S))

@@ -236,7 +236,10 @@ class Intake:
         self._post_settlement(delivery_tag, RETURNED if requeue else refusal)
 
     def _post_settlement(self, delivery_tag: object, outcome: Outcome) -> None:
-        """It waits for the main loop, because Celery acknowledges a revoked task before it says that it is revoked."""
+        """Ends a message that has not reached the pool, on the main loop's next turn.
+
+        The delay lets `_on_revoked` come first: Celery acknowledges a revoked task before it sends `task_revoked`.
+        """
         if (delivery := self._by_tag.get(delivery_tag)) is not None and delivery.stage is Stage.RECEIVED:
             self._post(self._end, delivery, outcome)
 
@@ -334,6 +337,7 @@ class Intake:
             return
         self._run_posted()
         if self._read_s - sent_s > READ_WITHIN_S:
+            # The helper may have taken the job back by now.
             self._calls.append(("end", lease, RETURNED))
         elif (earlier := self._by_execution.get(lease[0])) is not None and earlier.identity == delivery.identity:
             self._adopt(earlier, lease)
@@ -362,6 +366,7 @@ class Intake:
         self._calls.append(("start", lease, True))
 
     def _on_claimed(self, lease: Lease, is_first: bool, revoke: bytes | None) -> None:
+        """Decides whether a task may run. `is_first` is false if an earlier lease has begun the task."""
         if (delivery := self._current(lease)) is None:
             return
         self._lookahead.claimed(time.monotonic() - delivery.since_s)
@@ -422,11 +427,12 @@ class Intake:
                 pass
 
     def _on_due(self, job: str, tick: str) -> None:
-        """It responds at once, because the rest of this turn may run a task."""
+        """Sends the task of a tick. The reply goes out at once, because the solo pool may run a task in this turn."""
         assert self._helper is not None
         self._helper.call("sent", job, tick, self._entries.send(job, tick))
 
     def _on_tick(self) -> None:
+        """Returns the tasks that have waited too long for a slot of a full pool."""
         if len(self._stages[Stage.RUNNING]) >= internals.pool_slots(self._consumer):
             before_s = time.monotonic() - _LONGEST_WAIT_S
             waiting = (*self._stages[Stage.WAITING], *self._stages[Stage.CLAIMED])
@@ -464,7 +470,7 @@ class Intake:
     # --- the end of a delivery ---
 
     def _end(self, delivery: Delivery, outcome: Outcome) -> None:
-        """Any thread may call this."""
+        """Reports the delivery's outcome, unless it has one already. Any thread may call this."""
         if delivery.outcome is None:
             delivery.outcome, delivery.reported_under = outcome, delivery.lease
             if (current := self._helper) is not None:
@@ -472,6 +478,7 @@ class Intake:
             self._post(self._remove, delivery)
 
     def _return(self, deliveries: Iterable[Delivery]) -> None:
+        """Gives jobs back to the cluster, without using up an attempt."""
         for delivery in [one for one in deliveries if one.outcome is None]:
             delivery.outcome = RETURNED
             self._remove(delivery)
@@ -501,7 +508,7 @@ class Intake:
 
 
 def _wants_no_prefetch(consumer: WorkerConsumer) -> bool:
-    """A long task in the solo pool would keep the worker from returning what it has claimed ahead."""
+    """The solo pool never prefetches: a long task would keep the worker from returning what it has claimed ahead."""
     is_disabled = consumer.prefetch_multiplier == 1 or consumer.app.conf.get("worker_disable_prefetch")
     return bool(is_disabled) or internals.is_solo(consumer)
 

@@ -39,9 +39,10 @@ class Lookahead:
         self._claim_s += _WEIGHT * (min(claim_s, _MAX_HORIZON_S) - self._claim_s)
 
     def ahead(self, slots: int) -> int:
-        """Returns 0 or a power of two, so that the number rarely changes."""
+        """Returns how many tasks to claim ahead. It is rounded down to a power of two, so that it rarely changes."""
         horizon_s = min(max(2 * self._claim_s, _MIN_HORIZON_S), _MAX_HORIZON_S)
         expected = self._recent / _RECENT_S * horizon_s
         if expected < _WORTHWHILE * slots or self._clock() - self._finished_s > _MAX_HORIZON_S:
             return 0
-        return 1 << min(math.ceil(expected), max(slots, _MAX_AHEAD)).bit_length() >> 1
+        wanted = min(math.ceil(expected), max(slots, _MAX_AHEAD))
+        return (1 << wanted.bit_length()) // 2

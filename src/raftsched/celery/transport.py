@@ -192,7 +192,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         return VERSION
 
     def as_uri(self, uri: str, *_masking: object) -> str:
-        """The URL has no password to mask, and kombu would escape its colons."""
+        """Returns the URL unchanged. It has no password to mask, and kombu would escape its colons."""
         return uri
 
     def establish_connection(self) -> "Transport":

@@ -174,7 +174,11 @@ class LeasedBeat:
         return None
 
     def _identity(self, entry: BeatEntry) -> str:
-        """A scheduler that does not advance `last_run_at` would lose its sends, so a repeat here gets a random one."""
+        """Returns the identity of the entry's next send, which is derived from its last run.
+
+        If this scheduler has used that identity before, it does not advance `last_run_at`. The send then gets a random
+        identity, since the cluster would drop it as a repeat.
+        """
         last_run = entry.last_run_at and entry.last_run_at.timestamp()
         identity = uuid.uuid5(uuid.NAMESPACE_URL, f"{self._names.schedule(entry.name)}/after/{last_run}").hex
         is_repeat = self._sent.pop(entry.name, None) == identity

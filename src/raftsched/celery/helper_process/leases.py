@@ -38,7 +38,10 @@ class _Held:
 
 
 class Leases:
-    """Only the event loop uses it."""
+    """The leased jobs of one Celery worker. Only the event loop uses it.
+
+    Invariant: a lease is in `_held` exactly while its handler, `_carry`, runs.
+    """
 
     def __init__(self, parent: Parent, worker: Worker, client: Client) -> None:
         self._parent = parent
@@ -83,7 +86,7 @@ class Leases:
                 self.on_end(lease, RETURNED)
 
     def take_back_unread(self) -> None:
-        """Call it periodically."""
+        """Returns the jobs that a blocked Celery worker has not read, and stops leasing. Call it periodically."""
         before_s = time.monotonic() - 2 * READ_WITHIN_S
         for lease in [lease for lease, held in self._held.items() if held.unread_since_s < before_s]:
             self._worker.reconfigure(concurrency=0)

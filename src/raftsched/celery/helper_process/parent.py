@@ -50,9 +50,10 @@ class Parent(asyncio.Protocol):
             self._dispatch(*self._early.popleft())
 
     def is_alive(self) -> bool:
-        """Call it periodically. The socket does not end with the worker if the pool's processes have inherited it.
+        """Checks whether the worker is still this process's parent. Call it periodically.
 
-        A death is reported only by the second call, so that the worker's last words have been read by then.
+        The socket does not tell, because the pool's processes inherit it. Only the second call after a death reports
+        it, so that the worker's last calls have been read by then.
         """
         if self._is_orphan:
             self._end(is_orderly=False)

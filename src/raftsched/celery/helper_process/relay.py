@@ -23,7 +23,7 @@ _LAST_PUBLISH_TIMEOUT_S = 2.0
 
 
 class Relay:
-    """Only the event loop uses it."""
+    """The broadcasts on their way to and from the cluster. Only the event loop uses it."""
 
     def __init__(self, parent: Parent, client: Client) -> None:
         self._parent = parent
