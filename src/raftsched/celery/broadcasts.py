@@ -9,12 +9,12 @@ import logging
 import re
 import time
 from collections import deque
-from collections.abc import Iterable
 from typing import NamedTuple
 
 from raftsched.celery import messages
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.messages import Message
+from raftsched.client import ReceivedBroadcasts
 
 logger = logging.getLogger(__name__)
 
@@ -89,20 +89,20 @@ class Listener:
             time.sleep(min(wait_s, _RETRY_PAUSE_S))
             return
         self._is_cut_off = False
+        self.accept(received)
+
+    def accept(self, received: ReceivedBroadcasts) -> None:
+        """Puts the result of a poll into the inbox. A worker's helper process makes the polls for it."""
         if received.missed:
             logger.warning("some of Celery's commands or events may have been lost")
-        self.accept([(one.topic, one.data) for one in received.messages], received.cursor)
-
-    def accept(self, broadcasts: Iterable[tuple[str, bytes]], cursor: str) -> None:
-        """Puts received broadcasts, as (topic, data), into the inbox."""
-        self.cursor = cursor
-        for topic, data in broadcasts:
+        self.cursor = received.cursor
+        for broadcast in received.messages:
             try:
-                message = messages.decode(data)
+                message = messages.decode(broadcast.data)
             except ValueError as error:
-                logger.warning("a broadcast on %s is ignored: %s", topic, error)
+                logger.warning("a broadcast on %s is ignored: %s", broadcast.topic, error)
                 continue
             routing_key = message["properties"].get("delivery_info", {}).get("routing_key") or ""
-            bound = (one for one in self._bindings if one.topic == topic)
+            bound = (one for one in self._bindings if one.topic == broadcast.topic)
             queues = {one.queue for one in bound if one.pattern is None or re.match(one.pattern, routing_key)}
             self.inbox.extend((queue, message) for queue in queues)

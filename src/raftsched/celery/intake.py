@@ -37,6 +37,7 @@ from raftsched.celery.lookahead import Lookahead
 from raftsched.celery.messages import Message
 from raftsched.celery.options import handler_of
 from raftsched.celery.protocol import CANCELLED, READ_WITHIN_S, RETURNED, SUCCEEDED, Call, End, Lease, Outcome
+from raftsched.client import ReceivedBroadcasts
 
 logger = logging.getLogger(__name__)
 
@@ -420,9 +421,9 @@ class Intake:
         except NotImplementedError:
             logger.warning("the task %s runs on, because this pool cannot stop a task", delivery.request.id)
 
-    def _on_heard(self, broadcasts: list[tuple[str, bytes]], cursor: str) -> None:
+    def _on_heard(self, received: ReceivedBroadcasts) -> None:
         if (transport := self._transport) is not None:
-            transport.listener.accept(broadcasts, cursor)
+            transport.listener.accept(received)
             while transport.deliver_broadcast():
                 pass
 

@@ -20,7 +20,7 @@
 | `leased(lease, queue, payload, …)`          | a job has arrived, with its attempts left and the current time |
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
-| `heard(broadcasts, cursor)`                 | the data of broadcasts                                         |
+| `heard(received)`                           | the result of a poll for broadcasts                            |
 | `due(job, tick)`                            | a schedule has ticked: send its entry's task                   |
 | `tick()`                                    | comes several times a second                                   |
 | `log(logger, level, text)`, `failed(text)`  | a log record; the cluster has rejected the worker              |

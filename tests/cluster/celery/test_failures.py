@@ -81,7 +81,7 @@ def test_a_shared_rate_limit_covers_all_workers(new_shop: NewShop, node: Cluster
 def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_node: Cluster) -> None:
     """#8082. A task that ends during the outage sends the rest of its chain afterwards."""
     shop = new_shop(single_node, {"send_timeout": 0.3})
-    shop.start_worker()
+    worker = shop.start_worker()
     running, chained = (
         shop.send("hold_late", "running"),
         chain(shop.call("hold", "first"), shop.call("note", "second"))(),
@@ -107,6 +107,7 @@ def test_an_outage_loses_no_task_and_restarts_none(new_shop: NewShop, single_nod
     assert shop.starts == dict.fromkeys([*accepted, "running", "first", "second"], 1)
     assert not shop.dead_letters()
     assert len(shop.app.control.ping(limit=2, timeout=30)) == 2
+    assert "commands or events may have been lost" in worker.log_path.read_text()
 
 
 @pytest.mark.soak

@@ -80,7 +80,7 @@ class Relay:
                 await asyncio.sleep(_RETRY_PAUSE_S)
             else:
                 cursor = received.cursor
-                self._parent.call("heard", [(one.topic, one.data) for one in received.messages], cursor)
+                self._parent.call("heard", received)
 
     async def _attempt(self, call: Awaitable[T], consequence: str) -> T | None:
         """Returns the call's result. If the call fails, it logs the consequence and returns None."""
