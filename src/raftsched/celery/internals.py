@@ -7,6 +7,7 @@ docs/testing.md. Celery's worker is imported lazily, because a process that only
 import inspect
 import traceback
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import partial, wraps
 from typing import Any
 
@@ -367,14 +368,21 @@ class BeatService:
 
     @property
     def entries(self) -> Mapping[str, BeatEntry]:
-        """By name. A change to an entry's `last_run_at` takes effect only before the scheduler's first tick."""
+        """The scheduler's entries, by name."""
         return dict(self._service.scheduler.schedule)
+
+    def set_last_run(self, name: str, last_run: datetime) -> None:
+        scheduler = self._service.scheduler
+        # With only an offset from UTC, Celery before 5.7 would miss a change of the clocks.
+        scheduler.schedule[name].last_run_at = last_run.astimezone(self.app.timezone)
+        # The next tick sorts the entries again.
+        scheduler._heap = None
 
     def take_back(self, entry: BeatEntry) -> None:
         """Makes an entry due again. A scheduler counts a run before it sends the task."""
         scheduler = self._service.scheduler
         _drop_unsaved_runs(scheduler)
-        scheduler.schedule[entry.name] = entry
+        scheduler.schedule[entry.name], scheduler._heap = entry, None
 
 
 def _drop_unsaved_runs(scheduler: Any) -> None:

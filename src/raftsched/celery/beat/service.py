@@ -71,9 +71,9 @@ class LeasedBeat:
         # The identity of this scheduler's latest send, by the entry's name.
         self._sent: dict[str, str] = {}
         # The default scheduler keeps its last runs in a file, which other machines do not see. So they are stored in
-        # the cluster too, and read before the first tick of each term.
+        # the cluster too, and read before the first send of each term.
         self._has_local_state = internals.is_default_scheduler(service.scheduler_name)
-        self._needs_last_runs = False
+        self._needs_last_runs = self._has_local_state
 
     def begin(self) -> None:
         sends.guard.set(self._require_lease)
@@ -136,10 +136,9 @@ class LeasedBeat:
     def _read_last_runs(self) -> bool:
         """Returns False if the cluster is unavailable."""
         try:
-            for name, entry in self._service.entries.items():
+            for name in self._service.entries:
                 if stored := self._broker.get_key(self._names.last_run_key(name)):
-                    # With only its offset from UTC, Celery before 5.7 would miss a change of the clocks.
-                    entry.last_run_at = datetime.fromisoformat(stored.decode()).astimezone(self._service.app.timezone)
+                    self._service.set_last_run(name, datetime.fromisoformat(stored.decode()))
         except BrokerUnavailable as error:
             logger.debug("beat has not read its last runs: %s", error)
             return False
@@ -153,6 +152,10 @@ class LeasedBeat:
 
     def _send(self, apply_async: Callable[..., Any], entry: BeatEntry, *args: Any, **kwargs: Any) -> Any:
         """Tries for as long as the term lasts. After that, the entry stays due for the next holder."""
+        if self._needs_last_runs:
+            # This beat was joined within its first tick. The next tick reads the last runs, and decides again.
+            self._service.take_back(entry)
+            return None
         identity = self._identity(entry)
         while self._is_current():
             try:

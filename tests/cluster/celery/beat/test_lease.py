@@ -58,16 +58,16 @@ def test_of_two_django_beats_one_sends_and_the_other_takes_over_when_it_is_kille
 
 
 def test_the_next_holder_continues_from_the_last_run_without_a_shared_file(new_shop: NewShop, node: Cluster) -> None:
-    """By its own file, each beat would take the hourly entry for overdue."""
+    """By its own file, each beat would take the hourly entry for overdue. The quiet one is about to send it."""
     shop = new_shop(node, {"beat": False}, beat_schedule=every(0.3, "often") | every(3_600, "hourly"))
-    for number in range(2):
+    for number in range(3):
         with Celery(set_as_current=False) as app:
             scheduler = PersistentScheduler(app, schedule_filename=str(shop.directory / f"beat{number}"))
             scheduler.add(
                 name="hourly", task="shop.note", schedule=3_600, last_run_at=app.now() - timedelta(days=1 + number)
             )
             scheduler.close()
-        beat = start_beat(shop)
+        beat = start_beat(shop, is_quiet=number == 2)
         wait_sending(shop, beat)
         assert beat.terminate() == 0
     assert senders(shop, "hourly") == [shop.processes[0].pid]
