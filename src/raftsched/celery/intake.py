@@ -20,6 +20,7 @@ import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from datetime import datetime
 from enum import Enum, auto
 from functools import partial
 from typing import Any
@@ -330,9 +331,12 @@ class Intake:
 
     # --- the helper's calls ---
 
-    def _on_leased(self, lease: Lease, queue: str, payload: bytes, attempts_left: int, sent_s: float) -> None:
+    def _on_leased(
+        self, lease: Lease, queue: str, payload: bytes, scheduled_for: datetime, attempts_left: int, sent_s: float
+    ) -> None:
         try:
             delivery = Delivery(lease, messages.decode(payload), is_last_attempt=not attempts_left)
+            messages.limit_eta(delivery.message, scheduled_for)
         except ValueError as error:
             self._calls.append(("end", lease, internals.failure(End.DEAD_LETTER, error)))
             return

@@ -4,13 +4,12 @@ It joins serialized fields, which protobuf merges when it parses them. Building 
 take a tenth of the sender's time.
 """
 
-from datetime import UTC, datetime
 from functools import lru_cache
 
 from raftsched.celery import messages
 from raftsched.celery.messages import Message
 from raftsched.celery.options import Options, handler_of
-from raftsched.client import InvalidField, JobSpec, RetryPolicy
+from raftsched.client import JobSpec, RetryPolicy
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import set_time
 from raftsched.model import limits
@@ -41,8 +40,8 @@ def create_request(message: Message, options: Options, queue: str, rate_per_s: f
     if 0 < len(task_id) <= limits.LABEL_VALUE_MAX_LENGTH and task_id.isprintable():
         label = _ID_KEY + with_length(Job.LabelsEntry.VALUE_FIELD_NUMBER, task_id.encode())
         job += with_length(Job.LABELS_FIELD_NUMBER, label)
-    if task and (eta := headers.get("eta")):
-        set_time((delayed := Job()).run_at, _parsed_eta(eta), "eta")
+    if eta := messages.eta_of(message):
+        set_time((delayed := Job()).run_at, eta, "eta")
         job += delayed.SerializeToString()
     identity = with_length(CreateJobRequest.REQUEST_ID_FIELD_NUMBER, request_id.encode())
     return with_length(CreateJobRequest.JOB_FIELD_NUMBER, job) + identity
@@ -71,12 +70,3 @@ def _shared_settings(
         concurrency_rate_per_s=rate_per_s,
     )
     return convert.job_message(spec, options.namespace).SerializeToString()
-
-
-def _parsed_eta(eta: object) -> datetime:
-    """Reads the header as a Celery worker does, for which a time without a zone is in UTC."""
-    try:
-        parsed = eta if isinstance(eta, datetime) else datetime.fromisoformat(str(eta))
-    except ValueError:
-        raise InvalidField(f"{eta!r} is neither a datetime nor a time in ISO 8601", field="eta") from None
-    return parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)

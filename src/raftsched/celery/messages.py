@@ -13,11 +13,13 @@ Only a Celery worker decodes a body, after it has checked `accept_content`.
 
 import base64
 import json
+from datetime import UTC, datetime
 from typing import Any
 
 from kombu.utils import json as kombu_json
 
 from raftsched.celery.protocol import CONTENT_TYPE
+from raftsched.client.errors import InvalidField
 
 # kombu's form of a message: "body", "content-type", "content-encoding", "headers" and "properties".
 Message = dict[str, Any]
@@ -64,3 +66,21 @@ def _decode_whole(payload: bytes) -> tuple[object, bytes]:
         raise ValueError('a Celery message needs "body" or "base64"')
     body = json.dumps(fields.pop("body")).encode() if "body" in fields else base64.b64decode(fields.pop("base64"))
     return kombu_json.loads(json.dumps(fields)), body
+
+
+def eta_of(message: Message) -> datetime | None:
+    """Reads a task's `eta` as a Celery worker does, for which a time without a zone is in UTC. Raises InvalidField."""
+    headers = message["headers"]
+    if not (eta := headers.get("eta")) or not headers.get("task"):
+        return None
+    try:
+        parsed = eta if isinstance(eta, datetime) else datetime.fromisoformat(str(eta))
+    except ValueError:
+        raise InvalidField(f"{eta!r} is neither a datetime nor a time in ISO 8601", field="eta") from None
+    return parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)
+
+
+def limit_eta(message: Message, scheduled_for: datetime) -> None:
+    """Moves the `eta` to the execution's time if an operator has made that earlier. Celery would wait for the `eta`."""
+    if (eta := eta_of(message)) is not None and eta > scheduled_for:
+        message["headers"]["eta"] = scheduled_for.isoformat()

@@ -17,7 +17,7 @@
 
 | The helper calls                            | Meaning                                                        |
 |---------------------------------------------|----------------------------------------------------------------|
-| `leased(lease, queue, payload, …)`          | a job has arrived, with its attempts left and the current time |
+| `leased(lease, queue, payload, …)`          | a job has arrived; `Intake._on_leased` lists all the arguments |
 | `claimed(lease, is_first, revoke)`          | the response to `claim`, with the value of the revoke's key    |
 | `lost(lease)`, `cancelled(lease)`           | the lease has ended, or somebody has cancelled the execution   |
 | `heard(received)`                           | the result of a poll for broadcasts                            |

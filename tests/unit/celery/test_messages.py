@@ -1,6 +1,7 @@
 """A message survives its payload, a revoke applies to the right messages, and claims stay close to their starts."""
 
 import json
+from datetime import UTC, datetime
 
 import pytest
 from hypothesis import given
@@ -42,6 +43,20 @@ def test_an_operator_may_edit_a_payload(indent: int | None, ending: str) -> None
 def test_another_payload_is_refused(payload: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         messages.decode(payload)
+
+
+@pytest.mark.parametrize(
+    ("eta", "limited"),
+    [
+        (None, None),
+        ("2030-01-01T11:59:59.999500+02:00", "2030-01-01T11:59:59.999500+02:00"),
+        ("2030-01-01T10:00:00", "2030-01-01T10:00:00"),
+        ("2030-01-01T10:00:01", "2030-01-01T10:00:00+00:00"),
+    ],
+)
+def test_only_an_eta_after_the_executions_time_is_changed(eta: str | None, limited: str | None) -> None:
+    messages.limit_eta(message := message_of(b"", eta=eta), datetime(2030, 1, 1, 10, tzinfo=UTC))
+    assert message["headers"]["eta"] == limited
 
 
 @pytest.mark.parametrize(("sent_hours_later", "applies"), [(-9_000, True), (2.9, True), (3.1, False)])

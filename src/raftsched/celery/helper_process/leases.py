@@ -139,7 +139,7 @@ class Leases:
                 self.on_end(lease, RETURNED)
             else:
                 attempts_left = context.max_attempts - context.attempt
-                self._parent.call("leased", lease, context.queue, payload, attempts_left, sent_s)
+                self._parent.call("leased", lease, context.queue, payload, context.scheduled_for, attempts_left, sent_s)
             return await self._report(held, await self._outcome(lease, held))
         finally:
             del self._held[lease]
