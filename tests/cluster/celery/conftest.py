@@ -75,3 +75,12 @@ def new_shop(tmp_path: Path, backend: str) -> Iterator[NewShop]:
 def shop(new_shop: NewShop, node: Cluster) -> Shop:
     """An application without workers."""
     return new_shop(node)
+
+
+@pytest.fixture(scope="module")
+def served(node: Cluster, backend: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """An application with one worker, which the tests of a file share."""
+    for new_shop in shops_in(tmp_path_factory.mktemp("served"), backend):
+        shop = new_shop(node, {"visibility_timeout": 1}, accept_content=["json", "pickle"])
+        shop.start_worker("--queues=celery,Build:Large")
+        yield shop

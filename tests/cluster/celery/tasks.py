@@ -10,8 +10,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from celery import Celery, Task, shared_task
+from celery import Celery, Task, bootsteps, shared_task
 from celery.exceptions import Reject, SoftTimeLimitExceeded
+from kombu import Consumer, Queue
 
 SETTINGS_VARIABLE = "TEST_CELERY_SETTINGS"
 DIRECTORY_VARIABLE = "TEST_CELERY_DIRECTORY"
@@ -23,6 +24,25 @@ app.conf.update(json.loads(os.environ.get(SETTINGS_VARIABLE, "{}")))
 
 class CardDeclined(ValueError):
     pass
+
+
+class Batching(bootsteps.ConsumerStep):
+    """A custom consumer that notes the messages of the queue "plain", and acknowledges them all at the body "last"."""
+
+    def get_consumers(self, channel: Any) -> list[Consumer]:
+        batch = []
+
+        def receive(body: str, message: Any) -> None:
+            _start(body)
+            batch.append(message)
+            while body == "last" and batch:
+                batch.pop().ack()
+
+        return [Consumer(channel, [Queue("plain")], callbacks=[receive], accept=["json"])]
+
+
+if app.conf.get("has_custom_consumer"):
+    app.steps["consumer"].add(Batching)
 
 
 def _start(name: str) -> Path:

@@ -1,20 +1,27 @@
-"""The other tests of this directory pass with each supported release of Celery, and not only with the newest."""
+"""The transport with earlier releases of Celery, and of the nodes."""
 
 import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.celery.refusals import SUPPORTED_RELEASES
+from raftsched.model.levels import HIGHEST
+from tests.cluster.celery.conftest import NewShop
 from tests.cluster.processes import ROOT
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import PREVIOUS
+from tests.waiting import until
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("release", SUPPORTED_RELEASES[:-1])
 def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
+    """The other tests of this directory pass with each supported release of Celery, and not only with the newest."""
     packages = tmp_path / "packages"
     wanted = [f"celery=={release}.*", f"kombu=={release}.*", "billiard<4.3"]
     install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--compile-bytecode", "--no-deps"]
@@ -34,3 +41,26 @@ def test_an_earlier_release_works(release: str, tmp_path: Path) -> None:
     ]
     run = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout
+
+
+@pytest.mark.soak
+def test_a_worker_refuses_earlier_nodes_and_runs_their_tasks_after_the_upgrade(
+    new_shop: NewShop, tmp_path: Path
+) -> None:
+    with closing(MixedCluster(tmp_path / "cluster")) as cluster:
+        cluster.start_all(PREVIOUS.python)
+        shop = new_shop(cluster)
+        results = [shop.send("note", "earlier")]
+        cluster.replace(1, NEW)
+        results += [shop.send("note", f"mixed-{number}") for number in range(5)]
+        refused = shop.start_worker(waits=False)
+        until(lambda: not refused.alive)
+        assert refused.exit_code
+        assert "needs raftsched 0.5.0 or later on every node" in refused.tail(1_000)
+
+        cluster.replace(2, NEW)
+        cluster.replace(3, NEW)
+        cluster.wait_level(HIGHEST)
+        shop.start_worker()
+        names = [shop.get(result) for result in results]
+        assert shop.starts == dict.fromkeys(names, 1)

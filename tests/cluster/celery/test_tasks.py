@@ -1,9 +1,7 @@
-"""What an application sees of its tasks, and what an operator sees of their jobs. The tests share one worker."""
+"""What an application sees of its tasks, and how their jobs end. The tests share one worker."""
 
 import asyncio
-import json
 import re
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -12,55 +10,18 @@ import pytest
 from celery import Celery, chain, chord, states
 from kombu import Exchange, Queue
 
-from raftsched.client import ExecutionState, InvalidField, JobState, Worker
-from tests.cluster.celery.conftest import NewShop, shops_in
+from raftsched.client import InvalidField, JobState, Worker
+from tests.cluster.celery.conftest import NewShop
 from tests.cluster.celery.shop import Shop
-from tests.cluster.celery.tasks import CardDeclined
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import ROOT
-from tests.cluster.rest import call
 from tests.waiting import eventually, until
-
-
-@pytest.fixture(scope="module")
-def served(node: Cluster, backend: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    for new_shop in shops_in(tmp_path_factory.mktemp("served"), backend):
-        shop = new_shop(node, {"visibility_timeout": 1}, accept_content=["json", "pickle"])
-        shop.start_worker("--queues=celery,Build:Large")
-        yield shop
-
-
-def test_a_task_is_a_job_with_its_name_and_its_id(served: Shop) -> None:
-    result = served.send("add", 4_711, 1, priority=7, queue="Build:Large")
-    assert served.get(result) == 4_712
-    served.wait_state(result.id, JobState.SUCCEEDED)
-    (job,) = served.client.list(text=result.id, payload_previews=True)
-    assert (job.handler, job.priority) == ("shop.add", 7)
-    assert job.queue.startswith(f"{served.namespace}.build_large-")
-    assert result.id in job.payload_preview
-    assert "(4711, 1)" in job.payload_preview
 
 
 def test_chains_groups_and_chords_work(served: Shop) -> None:
     header = [served.call("add", number, number) for number in range(10)]
     flow = chain(served.call("add", 1, 1), chord(header, served.app.signature("shop.echo"), app=served.app))
     assert served.get(flow.apply_async()) == list(range(0, 20, 2))
-
-
-def test_a_failure_is_a_dead_letter_with_its_own_class_and_can_be_replayed(served: Shop) -> None:
-    result = served.send("charge", "ada")
-    assert isinstance(served.get(result), CardDeclined)
-    served.wait_state(result.id, JobState.DEAD_LETTER)
-    (execution,) = served.client.find_executions(text=result.id, error_class="CardDeclined")
-    assert execution.error.startswith("tests.cluster.celery.tasks.CardDeclined: the card of ada has expired\n")
-    assert "in charge" in execution.error
-    message = json.loads(served.client.get(execution.job_id).payload)
-    message["body"][0] = ["ada's other card"]
-    served.release("ada's other card")
-    served.client.update(execution.job_id, payload=message)
-    served.client.replay([execution.id])
-    until(lambda: served.app.AsyncResult(result.id).state == states.SUCCESS)
-    assert (served.starts["ada"], served.starts["ada's other card"]) == (1, 1)
 
 
 def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> None:
@@ -94,28 +55,11 @@ def test_an_expired_task_is_cancelled(served: Shop) -> None:
     assert (result.state, served.starts["stale"]) == (states.REVOKED, 0)
 
 
-def test_an_operators_cancel_stops_a_running_task(served: Shop) -> None:
-    result = served.send("hold", "unwanted")
-    served.wait_started("unwanted")
-    (execution,) = served.client.find_executions(text=result.id, linearizable=True)
-    served.client.cancel_execution(execution.id)
-    until(lambda: served.client.get_execution(execution.id).state is ExecutionState.CANCELLED)
-    assert result.state == states.REVOKED
-
-
 @pytest.mark.parametrize("size", [10, 1_000_000])
 @pytest.mark.parametrize("options", [{"serializer": "pickle"}, {"compression": "gzip"}, {}], ids=str)
 def test_any_serializer_and_size_arrives_unchanged(served: Shop, options: dict[str, str], size: int) -> None:
     text = "ü\n\0}" + "".join(map(str, range(size)))[:size]
     assert served.get(served.send("echo", text, **options)) == text
-
-
-def test_the_dashboard_shows_the_arguments_of_a_pickled_task(served: Shop) -> None:
-    result = served.send("add", 815, 1, serializer="pickle")
-    (job,) = served.jobs(result.id)
-    assert json.loads(served.client.get(job.id).payload)["headers"]["argsrepr"] == "(815, 1)"
-    shown = call(served.cluster.http_url(1), f"GET /api/jobs/{job.id}")
-    assert shown["payload"]["headers"]["id"] == result.id
 
 
 def test_too_large_an_argument_is_refused_by_the_send(served: Shop) -> None:

@@ -71,6 +71,31 @@ def test_a_worker_leases_no_more_slow_tasks_than_it_has_slots(shop: Shop) -> Non
     assert (shop.starts, shop.dead_letters()) == (dict.fromkeys(names, 1), {})
 
 
+def test_a_solo_worker_claims_nothing_ahead_and_a_custom_consumer_takes_no_slot(
+    new_shop: NewShop, node: Cluster
+) -> None:
+    shop = new_shop(node, has_custom_consumer=True)
+    bodies = [f"plain-{number}" for number in range(20)]
+    with shop.app.producer_or_acquire() as producer:
+        for body in bodies:
+            producer.publish(body, exchange="", routing_key="plain", serializer="json")
+        worker = shop.start_worker("--pool=solo")
+        shop.wait_started(*bodies)
+        shop.client.pause_queue(queue := f"{shop.namespace}.celery")
+        for number in range(100):
+            shop.send("add", number, 1, priority=9, ignore_result=True)
+        names = [f"slow-{number}" for number in range(5)]
+        for name in names:
+            shop.send("hold", name)
+        shop.client.resume_queue(queue)
+        shop.wait_started(names[0])
+        until(lambda: [one.leased for one in _status(shop, worker.name)] == [len(bodies) + 1])
+        shop.release(*names)
+        producer.publish("last", exchange="", routing_key="plain", serializer="json")
+    shop.wait_idle()
+    assert (shop.starts, shop.dead_letters()) == (dict.fromkeys([*bodies, *names, "last"], 1), {})
+
+
 def test_terminate_and_a_cold_shutdown_end_running_tasks(shop: Shop) -> None:
     worker = shop.start_worker("--concurrency=3")
     revoked, early, late = shop.send("hold", "revoked"), shop.send("hold", "early"), shop.send("hold_late", "late")
