@@ -82,15 +82,16 @@ def test_a_solo_worker_claims_nothing_ahead_and_a_custom_consumer_takes_no_slot(
         worker = shop.start_worker("--pool=solo")
         shop.wait_started(*bodies)
         shop.client.pause_queue(queue := f"{shop.namespace}.celery")
-        for number in range(100):
-            shop.send("add", number, 1, priority=9, ignore_result=True)
-        names = [f"slow-{number}" for number in range(5)]
+        names = [f"task-{number}" for number in range(100)]
         for name in names:
-            shop.send("hold", name)
+            shop.send("hold", name, ignore_result=True)
+        # Only one task is slow. Any other pool would have claimed the next ones by its start.
+        slow = names[80]
+        shop.release(*set(names) - {slow})
         shop.client.resume_queue(queue)
-        shop.wait_started(names[0])
+        shop.wait_started(slow)
         until(lambda: [one.leased for one in _status(shop, worker.name)] == [len(bodies) + 1])
-        shop.release(*names)
+        shop.release(slow)
         producer.publish("last", exchange="", routing_key="plain", serializer="json")
     shop.wait_idle()
     assert (shop.starts, shop.dead_letters()) == (dict.fromkeys([*bodies, *names, "last"], 1), {})
