@@ -12,13 +12,13 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 |                 | `broker.py`           | the calls to the cluster                                             |
 |                 | `options.py`          | the URL, the transport options, and the names of queues and handlers |
 |                 | `jobs.py`             | the request that creates a message's job                             |
+|                 | `sends.py`            | the request ids that keep a tick or a chord from being sent twice    |
 |                 | `messages.py`         | a message as a payload                                               |
 |                 | `broadcasts.py`       | listening for control commands, their replies and events             |
 |                 | `revokes.py`          | the stored form of a revoke                                          |
 |                 | `refusals.py`         | the releases and settings that are refused                           |
 |                 | `internals.py`        | all use of Celery's undocumented parts                               |
 |                 | `beat/names.py`       | the names of schedules, of their queue, and of beat's lease          |
-|                 | `beat/sends.py`       | the request ids that keep a periodic task from being sent twice      |
 | `celery worker` | `bootstep.py`         | joining the worker's start, event loop and shutdown                  |
 |                 | `intake.py`           | the way of a job from its lease to the pool, and its outcome         |
 |                 | `lookahead.py`        | how many tasks to claim before a slot is free                        |

@@ -3,7 +3,6 @@
 The calls use the SDK's threadless client, so they work before and after a fork, and under gevent.
 """
 
-import contextlib
 import logging
 import time
 from collections.abc import Mapping, Sequence
@@ -91,19 +90,21 @@ class Broker:
     def cluster_level(self) -> int:
         return self._call(Client.status).level
 
-    def send(self, message: Message, queue: str, request_id: str) -> None:
-        """Creates the message's job. A repeated `request_id` creates no second one, even for another message."""
+    def send(self, message: Message, queue: str, request_id: str) -> bool:
+        """Creates the message's job, once for each `request_id`. Returns False if another message has used that id."""
         task = message["headers"].get("task")
         rate_per_s = self._rate_limit(task) if task and self.options.shared_rate_limits else 0.0
         request = jobs.create_request(message, self.options, queue, rate_per_s, request_id)
         began_s = time.monotonic()
         if not (began_s < self._quick_until_s and self._send_again(request)):
             self._quick_until_s, parsed = 0.0, job_pb2.CreateJobRequest.FromString(request)
-            # The repeated send of a periodic task differs, for example in its sender and its `expires`.
-            with contextlib.suppress(IdempotencyConflict):
+            try:
                 self._call(lambda client: client._create(parsed, id_only=True), is_patient=True)
+            except IdempotencyConflict:
+                return False
         ended_s = time.monotonic()
         self._quick_until_s = ended_s + _QUICK_FOR_S if ended_s - began_s < _QUICK_SEND_S else 0.0
+        return True
 
     def _send_again(self, request: bytes) -> bool:
         """Tries the fast path, which skips the SDK's failover and so saves a quarter of a sender's CPU time."""

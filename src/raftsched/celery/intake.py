@@ -106,6 +106,7 @@ class Intake:
         self._consumer = consumer
         self._to_pool = internals.intercept_requests(consumer, partial(self._post, self._on_request))
         internals.watch_decode_errors(consumer, self._on_refused)
+        internals.send_callbacks_once(consumer.app)
         # The connection's transport, between `attach` and `detach`. The helper lives until `close`.
         self._transport: Any = None
         self._helper: Helper | None = None
@@ -378,24 +379,21 @@ class Intake:
         request = delivery.request
         if revokes.applies(revoke, delivery.message):
             self._conclude(delivery, partial(internals.discard_as_revoked, request))
-        elif not is_first and not request.task.acks_late:
-            self._conclude(delivery, partial(internals.fail_as_lost, request, "the worker died while it had the task"))
-        elif not is_first and delivery.is_last_attempt:
-            self._conclude(delivery, partial(internals.fail_as_lost, request, "the task was requeued too often"))
-        else:
-            if not is_first:
-                internals.mark_redelivered(request)
+        elif not is_first:
+            self._conclude(delivery, partial(_settle_earlier_run, delivery))
+        if delivery.outcome is None:
             delivery.watch = Watch(request, partial(self._end, delivery))
             self._move(delivery, Stage.CLAIMED)
 
-    def _conclude(self, delivery: Delivery, store: Callable[[], Outcome | None]) -> None:
-        """Ends a task that must not run. If the result backend fails, a later attempt stores the task's state."""
+    def _conclude(self, delivery: Delivery, decide: Callable[[], Outcome | None]) -> None:
+        """Ends a task if `decide` returns an outcome. If the result backend fails, a later attempt decides again."""
         try:
-            outcome = store()
+            outcome = decide()
         except Exception as error:
             logger.exception("the state of the task %s cannot be stored", delivery.request.id)
             outcome = internals.failure(End.RETRIED, error)
-        self._end(delivery, outcome or CANCELLED)
+        if outcome is not None:
+            self._end(delivery, outcome)
 
     def _on_lost(self, lease: Lease) -> None:
         if (delivery := self._current(lease)) is None or not delivery.is_leased:
@@ -506,10 +504,23 @@ class Intake:
             internals.forget_throttled(self._consumer, delivery.task_name, delivery.tag)
         else:
             internals.forget(delivery.request)
-        if outcome.end not in (End.RETRIED, End.RETURNED):
+        if outcome.end not in (End.RETRIED, End.RETURNED, End.POSTPONED):
             self._remembered[delivery.identity] = outcome
             if len(self._remembered) > _MAX_REMEMBERED:
                 self._remembered.popitem(last=False)
+
+
+def _settle_earlier_run(delivery: Delivery) -> Outcome | None:
+    """Returns the outcome of a task that an earlier lease has begun, or None if the task runs again."""
+    request = delivery.request
+    internals.mark_redelivered(request)
+    if internals.is_chord_locked(request):
+        return Outcome(End.POSTPONED, "another process, which may have died, is sending the chord's callback")
+    if not request.task.acks_late:
+        return internals.fail_as_lost(request, "the worker died while it had the task")
+    if delivery.is_last_attempt:
+        return internals.fail_as_lost(request, "the task was requeued too often")
+    return None
 
 
 def _wants_no_prefetch(consumer: WorkerConsumer) -> bool:

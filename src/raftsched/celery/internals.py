@@ -6,6 +6,7 @@ docs/testing.md. Celery's worker is imported lazily, because a process that only
 
 import inspect
 import traceback
+import uuid
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import partial, wraps
@@ -17,7 +18,8 @@ from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.imports import load_extension_class_names, symbol_by_name
 
-from raftsched.celery.protocol import RETURNED, SUCCEEDED, End, Outcome
+from raftsched.celery import sends
+from raftsched.celery.protocol import CANCELLED, RETURNED, SUCCEEDED, End, Outcome
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, class_names, truncate
 
 # A celery.worker.request.Request: one message of a task, in the worker's main process.
@@ -89,10 +91,11 @@ def delivery_tag_of(context: Any) -> object:
 
 
 def forget(request: Request) -> None:
-    """Removes a request that will not run here from `inspect reserved`."""
+    """Removes a request that will not run here, or no longer does, from what `inspect` shows."""
     from celery.worker import state
 
     state.reserved_requests.discard(request)
+    state.active_requests.discard(request)
     if state.requests.get(request.id) is request:
         del state.requests[request.id]
 
@@ -123,15 +126,19 @@ def mark_redelivered(request: Request) -> None:
     request.delivery_info["redelivered"] = True
 
 
-def discard_as_revoked(request: Request) -> None:
+def discard_as_revoked(request: Request) -> Outcome:
     """Stores the state REVOKED, counts the task for its chord, and sends the signal `task_revoked`."""
     request._announce_revoked("revoked", False, None, False)
+    return CANCELLED
 
 
 def fail_as_lost(request: Request, reason: str) -> Outcome:
     """Does what Celery does if a task's process has died: stores the failure, calls errbacks and ends the chord."""
     error = WorkerLostError(reason)
     if _has_stored_success(request):
+        if _can_count_again(request):
+            backend = request.task.backend
+            backend.on_chord_part_return(request._context, states.SUCCESS, backend.get_result(request.id))
         forget(request)
         return SUCCEEDED
     if request.task.acks_late:
@@ -172,6 +179,47 @@ def _has_stored_success(request: Request) -> bool:
     if request.ignore_result or isinstance(backend, DisabledBackend):
         return False
     return bool(backend.get_state(request.id) == states.SUCCESS)
+
+
+# A chord's member stores its result, and is then counted. The last one also sends the callback. If its process dies
+# between these steps, Celery leaves the chord hanging, so the next lease of that member has it counted again.
+
+
+def _can_count_again(request: Request) -> bool:
+    """Whether the task is a chord's member, and its backend ignores a second count. Only Redis does."""
+    backend = request.task.backend
+    # Before 5.7, Redis recognizes a repeat only by its serialized result.
+    is_same_text = getattr(backend, "_chord_zset", False) and backend.serializer == "json"
+    return bool(request.chord) and (_locks_chords(backend) or is_same_text)
+
+
+def _locks_chords(backend: Any) -> bool:
+    """From 5.7 on, Redis lets a chord's last member send the callback under a lock, which expires after its death."""
+    return hasattr(type(backend), "_chord_claim_extend_script")
+
+
+def is_chord_locked(request: Request) -> bool:
+    """Whether the task's chord is locked, so that a count would not send the callback."""
+    backend = request.task.backend
+    if not (request.chord and request.group and _locks_chords(backend)):
+        return False
+    return backend.client.get(backend.get_key_for_group(request.group, ".c")) not in (None, b"done", "done")
+
+
+def send_callbacks_once(app: Celery) -> None:
+    """Keeps a member that is counted again from sending its chord's callback twice. Call it before the pool forks."""
+    kind = type(app.backend)
+    if hasattr(original := kind.on_chord_part_return, "is_repeatable"):
+        return
+
+    @wraps(original)
+    def on_chord_part_return(backend: Any, request: Any, *args: Any, **kwargs: Any) -> Any:
+        is_first = not (getattr(request, "delivery_info", None) or {}).get("redelivered")
+        with sends.repeatable(uuid.uuid5(uuid.NAMESPACE_URL, f"chord/{request.group}").hex, is_first=is_first):
+            return original(backend, request, *args, **kwargs)
+
+    vars(on_chord_part_return)["is_repeatable"] = True
+    kind.on_chord_part_return = on_chord_part_return
 
 
 def failure(end: End, error: BaseException, info: ExceptionInfo | None = None) -> Outcome:
@@ -247,8 +295,13 @@ class Watch:
 
     def _on_failure(self, original: Callable[..., Any], info: ExceptionInfo, *args: Any, **kwargs: Any) -> Any:
         error = getattr(info.exception, "exc", info.exception)
-        recoveries = _watch_recoveries(self._request) if isinstance(error, _KILLED) else []
+        request = self._request
+        recoveries = _watch_recoveries(request) if isinstance(error, _KILLED) else []
         try:
+            if isinstance(error, WorkerLostError) and _can_count_again(request) and _has_stored_success(request):
+                # The job's next lease has the member counted again.
+                self._is_requeued = True
+                return forget(request)
             return original(info, *args, **kwargs)
         finally:
             self._on_end(_RECOVERED if any(recoveries) else self._outcome_of(error, info))

@@ -58,6 +58,8 @@ class End(IntEnum):
     RETRIED = 4
     # It is leased again, and has used no attempt.
     RETURNED = 5
+    # Like RETURNED, after a pause.
+    POSTPONED = 6
 
 
 class Outcome(NamedTuple):

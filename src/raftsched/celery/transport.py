@@ -13,8 +13,8 @@ from kombu import Connection, serialization
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
-from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes
-from raftsched.celery.beat import sends, service
+from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes, sends
+from raftsched.celery.beat import service
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
 from raftsched.celery.messages import Message
@@ -70,10 +70,12 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             return
         sends.guard.get()()
         if _REQUEST_ID not in properties:
-            properties |= {_REQUEST_ID: sends.next_request_id(), revokes.SENT_PROPERTY: int(time.time())}
+            properties |= {_REQUEST_ID: sends.next_request_id(), revokes.SENT_PROPERTY: time.time()}
         stored = message | {"properties": {name: one for name, one in properties.items() if name not in _NOT_STORED}}
         for number, queue in enumerate(self._route(exchange, routing_key)):
-            self.connection.broker.send(stored, queue, f"{properties[_REQUEST_ID]}/{number}")
+            request_id = f"{properties[_REQUEST_ID]}/{number}"
+            if not self.connection.broker.send(stored, queue, request_id) and sends.is_first():
+                self.connection.broker.send(stored, queue, f"{request_id}/{properties[revokes.SENT_PROPERTY]}")
 
     def _route(self, exchange: str, routing_key: str) -> list[str]:
         """Returns the queues of a message. Other brokers drop a message that has none, and this one raises."""

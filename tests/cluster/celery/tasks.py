@@ -3,14 +3,16 @@
 Each task appends a line to a file when it starts. A task that is *held* runs until the test creates a file of its name.
 """
 
+import contextlib
 import json
 import os
 import signal
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from celery import Celery, Task, bootsteps, shared_task
+from celery import Celery, Task, bootsteps, shared_task, signals
 from celery.exceptions import Reject, SoftTimeLimitExceeded
 from kombu import Consumer, Queue
 
@@ -130,6 +132,24 @@ def crash_once(self: Task, name: str) -> str:
     if not self.request.retries:
         crash(name)
     return note(name)
+
+
+@shared_task(name="shop.finale")
+def finale(results: list[Any], name: str) -> list[Any]:
+    """A chord's callback. The first process that sends it dies, "before" or "after" the send as `name` begins."""
+    _start(name)
+    return results
+
+
+def _die_once(moment: str, sender: str, body: Any, **_signal: object) -> None:
+    if sender == finale.name and (name := body[0][1]).startswith(moment):
+        with contextlib.suppress(FileExistsError):
+            (Path(os.environ[DIRECTORY_VARIABLE]) / f"{name}-died").touch(exist_ok=False)
+            os.kill(os.getpid(), signal.SIGKILL)
+
+
+signals.before_task_publish.connect(partial(_die_once, "before"), weak=False)
+signals.after_task_publish.connect(partial(_die_once, "after"), weak=False)
 
 
 @shared_task(name="shop.stubborn")

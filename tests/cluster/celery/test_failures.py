@@ -1,5 +1,6 @@
 """Celery's best-known failures do not occur. The numbers are those of issues in celery/celery."""
 
+import itertools
 import time
 
 import pytest
@@ -51,6 +52,23 @@ def test_a_workers_death_repeats_late_tasks_and_fails_the_others(shop: Shop, wit
     shop.wait_idle()
     assert shop.starts == {"late": 2, "early": 1, "a": 1, "b": 1, "waiting": 1}
     assert shop.dead_letters() == {lost.id: WORKER_LOST}
+
+
+def test_a_chord_ends_once_if_its_member_dies_while_it_sends_the_callback(new_shop: NewShop, node: Cluster) -> None:
+    """The short timeouts shorten the lock under which Celery sends a callback."""
+    shop = new_shop(node, broker_connection_timeout=0.1, result_chord_join_timeout=1)
+    shop.start_worker()
+    results = {}
+    for moment, task in itertools.product(("before", "after"), ("note", "note_late")):
+        name = f"{moment}-{task}"
+        header = [shop.call(task, f"{name}/{number}") for number in range(2)]
+        results[name] = chord(header, shop.app.signature("shop.finale", [name]), app=shop.app).apply_async()
+    for name, result in results.items():
+        assert shop.get(result) == [f"{name}/0", f"{name}/1"]
+    shop.wait_idle()
+    assert len(list(shop.directory.glob("*-died"))) == len(results)
+    assert all(count == 1 for name, count in shop.starts.items() if "note_late/" not in name), shop.starts
+    assert not shop.dead_letters()
 
 
 def test_a_revoke_needs_no_running_worker(shop: Shop) -> None:

@@ -24,6 +24,15 @@ def test_chains_groups_and_chords_work(served: Shop) -> None:
     assert served.get(flow.apply_async()) == list(range(0, 20, 2))
 
 
+def test_a_frozen_chord_can_be_sent_again(served: Shop) -> None:
+    flow = chord([served.call("add", 1, 1)], served.call("note", "again"), app=served.app)
+    flow.freeze()
+    for times in (1, 2):
+        flow.apply_async()
+        served.wait_started("again", times=times)
+        served.wait_idle()
+
+
 def test_an_expected_error_and_a_retry_leave_no_dead_letter(served: Shop) -> None:
     expected, retried = served.send("charge", "bob", "expected"), served.send("retry_once", "cy")
     assert served.get(retried) == 1

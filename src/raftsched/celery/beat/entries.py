@@ -7,8 +7,7 @@ from typing import Any
 
 from celery import Celery
 
-from raftsched.celery import internals
-from raftsched.celery.beat import sends
+from raftsched.celery import internals, sends
 from raftsched.celery.beat.names import Names
 from raftsched.celery.beat.translation import NeedsBeat, timing_of
 from raftsched.celery.internals import BeatEntry

@@ -14,8 +14,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
-from raftsched.celery import internals
-from raftsched.celery.beat import sends
+from raftsched.celery import internals, sends
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.beat.names import Names
 from raftsched.celery.broker import Broker, BrokerUnavailable

@@ -21,6 +21,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _RETRY_PAUSE_S = 0.2
+_POSTPONED_MS = 2_000
 _WORKER_DIED = Outcome(End.RETRIED, f"{WORKER_LOST_CLASS}: the Celery worker has died", (WORKER_LOST_CLASS,))
 
 
@@ -172,6 +173,8 @@ class Leases:
             context.progress(str(context.token), message="returned before it had started")
         if outcome.end is End.RETRIED:
             raise ReportedFailure(Report(text, classes=outcome.classes))
+        if outcome.end is End.POSTPONED:
+            raise ReportedFailure(Report(text, retry_after_ms=_POSTPONED_MS, snooze=True))
         raise ReportedFailure(Report("the Celery worker has returned the task", retry_after_ms=1, snooze=True))
 
 
