@@ -25,6 +25,7 @@ from raftsched.client.errors import (
     QueueNotFound,
     Unauthenticated,
     Unavailable,
+    UnknownName,
 )
 from raftsched.client.tasks.connection import Calls, Connected
 from raftsched.client.transport import blocking
@@ -155,7 +156,11 @@ class Broker:
     def purge(self, queue: str) -> int:
         """Cancels the queue's Celery jobs that no worker has leased, and returns their number."""
         where: dict[str, Any] = {"queue": self.options.queue(queue), "labels": jobs.LABELS}
-        action = self._call(lambda client: client.create_bulk_action(BulkKind.CANCEL_JOBS, **where))
+        try:
+            action = self._call(lambda client: client.create_bulk_action(BulkKind.CANCEL_JOBS, **where))
+        except UnknownName:
+            # No job has used the queue or the namespace yet.
+            return 0
         return self._call(lambda client: client.wait_bulk_action(action.id)).changed
 
     def _call(self, calls: Calls[T], *, is_patient: bool = False) -> T:

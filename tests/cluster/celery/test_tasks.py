@@ -100,10 +100,12 @@ def test_topic_routes_follow_the_applications_queues(new_shop: NewShop, node: Cl
 
 
 def test_purge_cancels_only_celerys_jobs(shop: Shop) -> None:
+    assert shop.app.control.purge() == 0
     native = shop.client.create("native.greet", queue=f"{shop.namespace}.celery")
     due, delayed = shop.send("add", 1, 1), shop.send("add", 1, 1, eta=datetime.now(UTC) + timedelta(days=400))
     with shop.app.connection() as connection:
         until(lambda: connection.default_channel.queue_declare("celery", passive=True).message_count == 2)
+        assert connection.default_channel.queue_purge("unused") == 0
     assert shop.app.control.purge() == 2
     assert {job.state for job in shop.jobs(due.id) + shop.jobs(delayed.id)} == {JobState.CANCELLED}
     assert shop.client.get(native.id).state is JobState.ACTIVE
