@@ -62,6 +62,8 @@ def test_an_expired_task_is_cancelled(served: Shop) -> None:
     result = served.send("note", "stale", countdown=0.3, expires=0.1)
     served.wait_state(result.id, JobState.CANCELLED)
     assert (result.state, served.starts["stale"]) == (states.REVOKED, 0)
+    (execution,) = served.client.find_executions(text=result.id)
+    until(lambda: "was revoked, or has expired" in served.client.get_execution(execution.id).error)
 
 
 @pytest.mark.parametrize("size", [10, 1_000_000])

@@ -165,9 +165,9 @@ class Leases:
         if outcome.end is End.DEAD_LETTER:
             raise ReportedFailure(Report(text, permanent=True, classes=outcome.classes))
         if outcome.end is End.CANCELLED:
-            if context.stop_reason is None:
-                with contextlib.suppress(ExecutionFinished):
-                    await _patiently(lambda: self._client.cancel_execution(context.execution_id))
+            if context.stop_reason is not None:
+                raise ReportedFailure(Report("the task was stopped, because its job was cancelled", permanent=True))
+            await self._cancel(context)
             raise ReportedFailure(Report("the task was revoked, or has expired", permanent=True))
         if held.claim is not None and not held.has_started and await held.claim:
             context.progress(str(context.token), message="returned before it had started")
@@ -176,6 +176,15 @@ class Leases:
         if outcome.end is End.POSTPONED:
             raise ReportedFailure(Report(text, retry_after_ms=_POSTPONED_MS, snooze=True))
         raise ReportedFailure(Report("the Celery worker has returned the task", retry_after_ms=1, snooze=True))
+
+    async def _cancel(self, context: Context) -> None:
+        """Cancels the handler's own execution. That may interrupt this very call, which has then succeeded."""
+        try:
+            with contextlib.suppress(ExecutionFinished):
+                await _patiently(lambda: self._client.cancel_execution(context.execution_id))
+        except asyncio.CancelledError:
+            if context.stop_reason is not StopReason.CANCELLED:
+                raise
 
 
 async def _patiently(call: Callable[[], Awaitable[T]]) -> T:
