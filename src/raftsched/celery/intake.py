@@ -159,6 +159,7 @@ class Intake:
         # At a reconnect, Celery drops the requests that its pool has not accepted yet.
         self._return(one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request))
         self._topics = ()
+        self._calls.append(("take_ticks", True))
         self.consumers_changed()
 
     def register(self, hub: Any) -> None:
@@ -176,6 +177,7 @@ class Intake:
         self._queues = {}
         self._run_posted()
         self._return(one for one in self._by_tag.values() if one.stage is not Stage.RUNNING)
+        self._calls.append(("take_ticks", False))
         self._call_helper(concurrency=0)
 
     def close(self) -> None:

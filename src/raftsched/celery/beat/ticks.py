@@ -40,7 +40,8 @@ class _Question(NamedTuple):
 class Ticks:
     """Takes ticks one at a time, in a session of their own, so that they need none of the pool's slots.
 
-    Only the event loop uses it. Invariant: that session is paused only while the Celery worker owes a call of `sent`.
+    Only the event loop uses it. Invariant: that session is paused only while the Celery worker owes a call of `sent`,
+    or has said that it takes no ticks.
     """
 
     def __init__(self, call_parent: Callable[..., None], declaring: DeclaringWorker) -> None:
@@ -61,6 +62,7 @@ class Ticks:
         self._worker._is_in_run = True
         # The latest unreported tick of each schedule. If a blocked worker gets its tick back, the outcome is here.
         self._questions: dict[str, _Question] = {}
+        self._takes_ticks = True
         # Set when the Celery worker names a schedule, or ends.
         self._may_begin = asyncio.Event()
         self._stopping = asyncio.Event()
@@ -89,11 +91,16 @@ class Ticks:
             self._worker.handler(name)(self._pass_on)
             self._may_begin.set()
 
+    def on_take_ticks(self, takes_ticks: bool) -> None:
+        """A worker that is shutting down leaves ticks unleased, so that removing their entry still cancels them."""
+        self._takes_ticks = takes_ticks
+        self._worker.reconfigure(concurrency=int(takes_ticks))
+
     def on_sent(self, job: str, tick: str, outcome: Outcome) -> None:
         question = self._questions.get(job)
         if question is not None and question.tick == tick and not question.outcome.done():
             question.outcome.set_result(outcome)
-        self._worker.reconfigure(concurrency=1)
+        self.on_take_ticks(self._takes_ticks)
 
     async def _pass_on(self, context: Context) -> str:
         job, tick = context.handler, context.idempotency_key

@@ -1,6 +1,8 @@
 """Plain entries, which workers register as schedules."""
 
 import itertools
+import os
+import signal
 from contextlib import closing
 from pathlib import Path
 
@@ -88,9 +90,13 @@ def test_the_cluster_accepts_every_form_of_translation(shop: Shop) -> None:
 @pytest.mark.soak
 def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(new_shop: NewShop, node: Cluster) -> None:
     shop = new_shop(node, beat_schedule=every(1, "old", "kept"))
-    worker = shop.start_worker("--pool=solo")
+    worker = shop.start_worker()
     shop.wait_started("old", "kept")
-    assert worker.terminate() == 0
+    # Ticks also come during the warm shutdown.
+    shop.send("note", "long", 3)
+    shop.wait_started("long")
+    os.kill(worker.pid, signal.SIGTERM)
+    until(lambda: not worker.alive)
     job = shop.client.get("beat:shop:kept")
     until(lambda: sum(one.count for one in shop.client.skipped(job.id)) >= 4, "ticks pass without a worker")
     assert sum(one.state is not ExecutionState.SUCCEEDED for one in ticks(shop, "kept")) == 1
@@ -99,6 +105,7 @@ def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(ne
     shop.start_worker("--pool=solo")
     ended = (JobState.CANCELLED, JobState.COMPLETED)
     until(lambda: shop.client.get("beat:shop:old").state in ended, "the removed entry's schedule ends", 60)
+    until(lambda: {one.state for one in ticks(shop, "old")} == {ExecutionState.SUCCEEDED, ExecutionState.CANCELLED})
     assert len(settled_ticks(shop, "kept", 3)) == len(sent(shop, "kept"))
 
 
