@@ -1,7 +1,8 @@
 """Stores Celery's revokes in the cluster, so that they outlast the workers' memory.
 
-A revoke is a dedup key with the task's id. A worker reads that key in the same log entry that records the task's start,
-so a task never starts after `revoke` has returned.
+A revoke is a dedup key with the task's id. transport.py stores it before it broadcasts the command. A worker's helper
+reads it linearizably while it claims the task's start (helper_process/leases.py). So a revoke that has returned stops
+every task that is not claimed yet. The broadcast reaches the others, as on any broker.
 
 The key's value is the time of the revoke. It applies to every message with that id that was sent before, however long
 its countdown is. It also applies to those of the next three hours, such as a retry or a later link of a chain. That is
