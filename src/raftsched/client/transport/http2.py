@@ -178,7 +178,7 @@ class Connection:
 
     def _take_message(self) -> bytes | None:
         body = self._framing.body
-        if self._is_page():
+        if body and self._is_page():
             body.clear()
         if len(body) < _PREFIX.size:
             return None
