@@ -28,7 +28,6 @@ from raftsched.client.errors import (
     UnknownName,
 )
 from raftsched.client.tasks.connection import Calls, Connected
-from raftsched.client.transport import blocking
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.sockets import SocketPool
 from raftsched.model import limits
@@ -45,7 +44,7 @@ T = TypeVar("T")
 # a slow cluster gets few sends twice.
 _QUICK_SEND_S, _QUICK_FOR_S = 0.1, 1.0
 # The limits of the fast path, which keep it from adding much to the send timeout.
-_QUICK_TIMEOUT_S, _QUICK_MAX_BYTES = 0.5, 32 * 1024
+_QUICK_TIMEOUT_S, _QUICK_MAX_BYTES = 0.5, 8 * 1024
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 _TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
@@ -111,7 +110,7 @@ class Broker:
         """Tries the fast path, which skips the SDK's failover and so saves a quarter of a sender's CPU time."""
         if len(request) > _QUICK_MAX_BYTES or tracing.spans:
             return False
-        return blocking.run(self._pool.send_again(jobs.send_request(request), _QUICK_TIMEOUT_S))
+        return self._pool.send_again(jobs.send_request(request), _QUICK_TIMEOUT_S)
 
     @cached_property
     def _pool(self) -> SocketPool:
@@ -149,7 +148,7 @@ class Broker:
     def size(self, queue: str) -> int:
         """Returns the number of the queue's jobs that are due and wait for a worker."""
         try:
-            return self._call(lambda client: client.get_queue(self.options.queue(queue))).ready
+            return self._call(lambda client: client.get_queue(self.options.queue(queue), linearizable=True)).ready
         except QueueNotFound:
             return 0
 

@@ -5,7 +5,7 @@ The control passes through the caller's context and not through the task's optio
 """
 
 import itertools
-import secrets
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -38,7 +38,7 @@ def repeatable(identity: str, *, is_first: bool = False) -> Iterator[None]:
 
 def next_request_id() -> str:
     series = _series.get()
-    return secrets.token_hex(16) if series is None else next(series.request_ids)
+    return os.urandom(16).hex() if series is None else next(series.request_ids)
 
 
 def is_first() -> bool:

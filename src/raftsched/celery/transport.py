@@ -13,7 +13,7 @@ from kombu import Connection, serialization
 from kombu.transport import TRANSPORT_ALIASES, virtual
 from kombu.utils.functional import maybe_list
 
-from raftsched.celery import bootstep, broadcasts, messages, refusals, revokes, sends
+from raftsched.celery import bootstep, broadcasts, internals, messages, refusals, revokes, sends
 from raftsched.celery.beat import service
 from raftsched.celery.broadcasts import Binding, Listener
 from raftsched.celery.broker import BrokerUnavailable, broker_for
@@ -276,5 +276,6 @@ def _revoked_by(message: Message) -> list[object]:
 
 # `inspect conf` builds a connection from the URL alone, which needs this alias.
 TRANSPORT_ALIASES[SCHEME] = f"{__name__}:Transport"
+internals.skip_repeated_declarations(Channel)
 bootstep.install()
 service.install()

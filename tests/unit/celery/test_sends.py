@@ -5,11 +5,15 @@ from collections.abc import AsyncIterator
 
 import grpc
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from raftsched.celery import broker as brokers
 from raftsched.celery.broker import Broker
 from raftsched.celery.options import Options
 from raftsched.client import PermissionDenied
+from raftsched.client.transport.send_streams import is_one_success
+from raftsched.v1.job_pb2 import CreateOutcome, SendJobsResponse
 from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
 from tests.waiting import DEADLINE_S
 
@@ -64,3 +68,10 @@ async def test_a_refusal_reaches_the_caller(node: JobsNode, broker: Broker) -> N
     with pytest.raises(PermissionDenied):
         await asyncio.to_thread(broker.send, MESSAGE, "mail", "second")
     assert len(node.jobs) == 1
+
+
+@given(st.lists(st.booleans(), max_size=3), st.integers(0, 2**64 - 1), st.text(max_size=200))
+def test_only_a_single_success_is_recognized_without_parsing(successes: list[bool], number: int, text: str) -> None:
+    created = CreateOutcome(created={"job": {"id": number}, "index": number})
+    outcomes = [created if is_success else CreateOutcome(error={"message": text}) for is_success in successes]
+    assert is_one_success(SendJobsResponse(outcomes=outcomes).SerializeToString()) == (successes == [True])

@@ -86,7 +86,11 @@ class JobsNode(
             received.append(message)
             creates = [send.request for send in message.sends]
             await self._begin(job_pb2.BulkCreateJobsRequest(requests=creates) if creates[1:] else creates[0], context)
-            await context.write(job_pb2.SendJobsResponse(outcomes=map(self._outcome, creates)))
+            response = job_pb2.SendJobsResponse(outcomes=map(self._outcome, creates))
+            for send, outcome in zip(message.sends, response.outcomes, strict=True):
+                if send.id_only and outcome.HasField("created"):
+                    outcome.created.job.CopyFrom(job_pb2.Job(id=outcome.created.job.id))
+            await context.write(response)
 
     def _outcome(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateOutcome:
         if request.job.name in self.refusals:

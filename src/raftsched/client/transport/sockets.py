@@ -10,7 +10,7 @@ import os
 import ssl
 import weakref
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
 
@@ -24,11 +24,10 @@ from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.network import checked_size, incomplete_response
 from raftsched.client.transport.resolver import Resolver
-from raftsched.client.transport.send_streams import SEND_PATH
+from raftsched.client.transport.send_streams import SEND_PATH, is_one_success
 from raftsched.client.transport.slots import Slots
 from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
 from raftsched.client.transport.target import Target
-from raftsched.v1 import job_pb2
 
 # A node pings a connection that has been silent for 10 s, and closes it if no acknowledgement follows. Nothing reads an
 # idle connection here, so one of that age is not used again.
@@ -91,35 +90,30 @@ class SocketPool(NodePool):
         async with self._loop_slot(timeout_s * _WAIT_FRACTION, mutates):
             return await super().call(method, request, timeout_s=deadline_s - blocking.now_s(), **options)
 
-    async def send_again(self, request: bytes, timeout_s: float) -> bool:
+    def send_again(self, request: bytes, timeout_s: float) -> bool:
         """Tries one serialized SendJobsRequest on the stream of the latest send, and returns whether its job exists.
 
-        This is a fast path for a caller whose previous send has just succeeded. It handles no error: after False, make
-        the ordinary call with the same request id, since the job may have been created anyway.
+        This is a blocking fast path for a caller whose previous send has just succeeded. It handles no error: after
+        False, make the ordinary call with the same request id, since the job may have been created anyway. Only a
+        linearizable read is certain to find the job, because the response's index is not read.
         """
         try:
-            stubs, channel, used_s = self._idle.pop()
+            idle = self._idle.pop()
         except IndexError:
             return False
-        connection, metadata = channel.connection, self.target.metadata()
-        if connection.tls is not self.target.tls_context() or not connection.has_open_call(SEND_PATH, metadata):
-            self._idle.append((stubs, channel, used_s))
+        stubs, channel, _ = idle
+        connection, target, response = channel.connection, self.target, None
+        if connection.tls is not target.tls_context() or not connection.has_open_call(SEND_PATH, target.metadata()):
+            self._idle.append(idle)
             return False
-        outcomes: Sequence[job_pb2.CreateOutcome] = ()
         try:
-            connection.start(SEND_PATH, request, metadata, math.inf, stays_open=True)
-            response = await connection.read(blocking.now_s() + timeout_s)
-            outcomes = _parsed(response or b"", job_pb2.SendJobsResponse).outcomes
-        except RaftschedError:
-            return False
+            response = connection.repeat_call(request, timeout_s)
         finally:
-            if outcomes and connection.is_idle and not self._closed:
+            if response and not self._closed:
                 self._idle.append((stubs, channel, blocking.now_s()))
             else:
                 connection.close()
-        if index := outcomes[0].created.index if outcomes else 0:
-            self.target.highest_index = max(self.target.highest_index, index)
-        return index > 0
+        return response is not None and is_one_success(response)
 
     async def close(self) -> None:
         """Closes the idle connections, and each other one when its call ends."""
