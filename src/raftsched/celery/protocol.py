@@ -5,7 +5,7 @@
 | `configure(options, name)`    | the first call                                                               |
 | `tasks(handlers)`             | the handlers of the application's tasks                                      |
 | `schedule(names, schedules)`  | register these jobs, and pass on their ticks                                 |
-| `take_ticks(takes)`           | stop or resume that, as the worker's main loop does                          |
+| `take_ticks(takes)`           | whether to lease ticks: not during a shutdown or a reconnect                 |
 | `serve(queues, concurrency)`  | lease from these queues, and hold at most this many leases                   |
 | `read(leases)`                | the worker has seen these jobs; the helper takes back those that it has not  |
 | `claim(lease, revoke_key)`    | the task is about to start: record that in the cluster, and call `claimed`   |
