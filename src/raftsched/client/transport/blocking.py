@@ -124,16 +124,8 @@ async def sleep(duration_s: float) -> None:
 async def until_ready(descriptor: int, timeout_s: float, *, to_write: bool = False) -> None:
     """Waits until the socket can be read or written, or `timeout_s` has passed. It may also return early."""
     if (deadline_s := _deadline_s.get()) is not None:
-        if deadline_s != math.inf:
-            timeout_s = min(timeout_s, _time_left_s(deadline_s))
-        # This is `interruptible`, written out because every send waits here.
-        token = _deadline_s.set(None)
-        try:
-            system.wait_for_socket(descriptor, timeout_s, to_write)
-        except Exception as error:  # noqa: BLE001 - `run` raises it
-            raise _Interrupted(error) from None
-        finally:
-            _deadline_s.reset(token)
+        with interruptible(Exception):
+            system.wait_for_socket(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
         return
     ready = asyncio.Event()
     end_watch = system.watch_socket(descriptor, to_write, ready.set)
