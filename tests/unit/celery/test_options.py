@@ -85,7 +85,7 @@ def test_a_setting_is_refused_before_any_call(settings: dict[str, Any], field: s
     assert "hunter2" not in str(raised.value)
 
 
-@pytest.mark.parametrize("version", ["5.4.0", "5.99.0a1", "6.0.0"])
+@pytest.mark.parametrize("version", ["5.4.0", "5.8.0a1", "6.0.0"])
 def test_an_untested_release_of_celery_is_refused(version: str) -> None:
     with pytest.raises(InvalidField, match=f"celery: {version} is not supported"):
         refusals.check_release(version)

@@ -97,6 +97,7 @@ def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(ne
     shop.wait_started("long")
     os.kill(worker.pid, signal.SIGTERM)
     until(lambda: not worker.alive)
+    assert worker.exit_code == 0
     job = shop.client.get("beat:shop:kept")
     until(lambda: sum(one.count for one in shop.client.skipped(job.id)) >= 4, "ticks pass without a worker")
     assert sum(one.state is not ExecutionState.SUCCEEDED for one in ticks(shop, "kept")) == 1
