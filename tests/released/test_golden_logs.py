@@ -15,7 +15,7 @@ from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import Log, difference
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 
-LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets"}
+LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress", 4: "buckets", 5: "execution_values"}
 
 
 @functools.cache

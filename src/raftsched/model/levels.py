@@ -14,13 +14,21 @@ LEVEL_2 = 2
 LEVEL_3 = 3
 LEVEL_4 = 4
 LEVEL_5 = 5
+LEVEL_6 = 6
 
 # The first release that supports each level.
-RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_4: "0.4.0", LEVEL_5: "0.5.0"}
+RELEASE_OF_LEVEL = {
+    LEVEL_1: "0.1.0",
+    LEVEL_2: "0.2.0",
+    LEVEL_3: "0.3.0",
+    LEVEL_4: "0.4.0",
+    LEVEL_5: "0.5.0",
+    LEVEL_6: "0.6.0",
+}
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_5
+HIGHEST = LEVEL_6
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1
 

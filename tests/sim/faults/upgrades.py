@@ -64,6 +64,12 @@ _RELEASED_AS: dict[str, dict[tuple[ModuleType, str], str | None]] = {
         (ready, "MIXED_FROM"): "raftsched.state.earlier.scheduler.ready.MIXED_FROM",
         (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
     },
+    "0.5.0": {
+        (lanes, "FULL"): "raftsched.state.scheduler.lanes.FULL",
+        (fire_order, "FEW_LANES"): "raftsched.state.earlier.fire_order.FEW_LANES",
+        (ready, "MIXED_FROM"): "raftsched.state.earlier.scheduler.ready.MIXED_FROM",
+        (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
+    },
 }
 
 
