@@ -59,6 +59,11 @@ def key_slot(concurrency_key: int) -> int:
     return _KEY | concurrency_key
 
 
+def flow_slot(tenant: int, handler: int) -> int:
+    """Returns the slot of one tenant's executions of one handler. It is negative, so it equals no other slot."""
+    return ~(handler << 32 | tenant)
+
+
 def _is_of_tenant(slot: int) -> bool:
     return slot >> 32 == limit_pb2.LIMIT_SCOPE_TENANT
 
