@@ -17,7 +17,7 @@ from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store import keys
@@ -77,6 +77,8 @@ class Stream:
     # The most free slots that the worker has offered at once, and whether it has ever asked for more than its slots.
     most_free: int = 0
     has_prefetched: bool = False
+    # The worker's slots, as far as this stream's credit has shown them.
+    slots: int = 0
     # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
     size_limit: int = LEASE_LIMIT
     bytes_limit: int = PAYLOAD_BYTES_LIMIT
@@ -143,6 +145,8 @@ class LeasePlanner:
         self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet], Group]] = {}
         # The groups that may have both a ready execution and an available stream, as an ordered set.
         self._awake: dict[Group, None] = {}
+        # The open streams whose `slots` the replicated state may lack, as an ordered set.
+        self._resized: dict[Stream, None] = {}
         # The groups that the latest plan with leases has asked for.
         self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
@@ -207,6 +211,7 @@ class LeasePlanner:
             self.capacity -= stream.capacity
             stream.on_leased = None
             self._sending_bytes.pop(stream, None)
+            self._resized.pop(stream, None)
             self._leave_group(stream)
 
     def credit(self, stream_id: int, total: int, prefetch: int = 0, *, withdraw: bool = False) -> None:
@@ -217,6 +222,10 @@ class LeasePlanner:
             stream.has_prefetched |= prefetch > 0
             if not withdraw:
                 stream.most_free = max(stream.most_free, total - stream.granted - prefetch)
+            # Workers without exchanges do not say what is prefetch, but begin without any.
+            if stream.most_free > stream.slots and (stream.uses_exchanges or not stream.granted):
+                stream.slots = min(stream.most_free, SESSION_SLOTS_MAX)
+                self._resized[stream] = None
             grown = max(0, min(stream.credit_total - stream.granted, MAX_FREE_CREDIT) - stream.capacity)
             stream.capacity += grown
             self.capacity += grown
@@ -272,6 +281,21 @@ class LeasePlanner:
     def has_backlog(self) -> bool:
         """Whether executions are left that the streams of the latest leases could have run."""
         return any(self._machine.leasable(queue, group.handlers) for group in self._asked for queue in group.queues)
+
+    def plan_slots(self) -> list[Proposal]:
+        """Returns the command that records changed numbers of slots, if there are any. It precedes the leases."""
+        if not self._resized or self._is_stopped:
+            return []
+        streams, self._resized = self._resized, {}
+
+        def on_result(result: Result) -> None:
+            if not isinstance(result, Done):
+                self._resized |= {one: None for one in streams if one.on_leased is not None}
+
+        command = command_pb2.Command()
+        for one in streams:
+            command.set_slots.sessions.add(session=one.session, slots=one.slots, is_lower_bound=True)
+        return [Proposal(command, len(streams), on_result)]
 
     def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
         """Returns the next round's leases. The groups are served round-robin, which matters under a common limit."""

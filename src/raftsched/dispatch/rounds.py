@@ -169,7 +169,7 @@ class Rounds:
         if (wait_s := self._began_s + self._gap_s() - now_s) > 0:
             return wait_s
         is_leasing = any(one.has_leases for one in self._in_flight)
-        leases = [] if is_leasing else self.planner.plan(self.load.unpaced_limit)
+        leases = [] if is_leasing else self.planner.plan_slots() + self.planner.plan(self.load.unpaced_limit)
         due_s = self._reports_due_s
         if leases or min(due_s, self._waiting_since_s) <= now_s:
             self._begin(leases, now_s, takes_reports=due_s <= now_s + EARLY_S or self._has_ready())

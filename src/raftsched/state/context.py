@@ -28,6 +28,7 @@ from raftsched.state.results import Effects
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.suspects import Suspects
@@ -76,6 +77,7 @@ class ApplyContext:
         # The open worker sessions, by id.
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
+        self.occupancy = Occupancy(self.writer)
         self.limits = Limits(self.writer, self.catalog)
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)

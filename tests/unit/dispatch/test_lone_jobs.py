@@ -29,6 +29,8 @@ def granted(engine: Engine) -> list[Leased]:
     leases: list[Leased] = []
     engine.rounds.planner.open(1, opened.session, [QUEUE], leases.append)
     engine.rounds.planner.credit(1, 10)
+    engine.rounds.poll()
+    run_until(engine, lambda: not engine.proposals_pending)
     return leases
 
 

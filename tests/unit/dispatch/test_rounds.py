@@ -37,6 +37,8 @@ class Setup:
             session = self.node.open_session()
             self.rounds.planner.open(session, session, [QUEUE], self.granted.append, uses_exchanges=uses_exchanges)
             self.rounds.planner.credit(session, credit)
+        for proposal in self.rounds.planner.plan_slots():
+            proposal.on_result(self.node.do(proposal.command))
 
     def add(self, command: Command, ops: int = 1) -> list[Result]:
         results: list[Result] = []

@@ -1,4 +1,4 @@
-"""Plans rounds for the levels that lack CreateMany, LeaseMany or NameHandlers."""
+"""Plans rounds for the levels that lack SetSlots, CreateMany, LeaseMany or NameHandlers."""
 
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -21,8 +21,9 @@ def use_level(rounds: Rounds, level: int) -> None:
 
 
 def plan_for_level(planner: LeasePlanner, level: int) -> None:
-    earlier = _PlannerOfLevel4 if level >= levels.HANDLER_ROUTING else _PlannerOfLevel1
-    planner.__class__ = LeasePlanner if level >= levels.LEASE_MANY else earlier
+    earlier: type[LeasePlanner] = _PlannerOfLevel4 if level >= levels.HANDLER_ROUTING else _PlannerOfLevel1
+    earlier = _PlannerOfLevel5 if level >= levels.LEASE_MANY else earlier
+    planner.__class__ = LeasePlanner if level >= levels.PLACEMENT else earlier
     planner.review_now()
 
 
@@ -36,7 +37,14 @@ class _RoundsOfLevel4(Rounds):
         return super().add(proposal, timeout_s)
 
 
-class _PlannerOfLevel4(LeasePlanner):
+class _PlannerOfLevel5(LeasePlanner):
+    """Records no slots."""
+
+    def plan_slots(self) -> list[Proposal]:
+        return []
+
+
+class _PlannerOfLevel4(_PlannerOfLevel5):
     """Proposes a Lease for each stream, which takes up to its whole limit before the next stream gets anything."""
 
     _streams_at_once = COMMANDS_AT_ONCE

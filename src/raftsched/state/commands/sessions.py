@@ -1,4 +1,4 @@
-"""Applies OpenSession, RestrictSession, SetSessionQueues, NameHandlers, Renew and CloseSession.
+"""Applies OpenSession, RestrictSession, SetSessionQueues, SetSlots, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
 session is open. When a session ends, its executions become ready for other workers.
@@ -77,6 +77,14 @@ def apply_set_session_queues(context: ApplyContext, command: command_pb2.SetSess
     if (row := context.sessions.get(command.session)) is not None:
         with context.worker_groups.regrouping(command.session):
             _write(context, command.session, row, replace(row, queues=tuple(command.queues)))
+    return Done()
+
+
+def apply_set_slots(context: ApplyContext, command: command_pb2.SetSlots) -> Done:
+    for one in command.sessions:
+        if one.session in context.sessions:
+            least = context.occupancy.slots.get(one.session, 0) if one.is_lower_bound else 0
+            context.occupancy.set_slots(one.session, max(least, min(one.slots, limits.SESSION_SLOTS_MAX)))
     return Done()
 
 
@@ -188,6 +196,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
         _end_later(context, session, lost)
         return
     context.worker_groups.end(session)
+    context.occupancy.set_slots(session, 0)
     declare_tasks.withdraw(context, session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))

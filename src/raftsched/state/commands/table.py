@@ -49,6 +49,7 @@ from raftsched.state.commands.sessions import (
     apply_renew,
     apply_restrict_session,
     apply_set_session_queues,
+    apply_set_slots,
 )
 from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.trigger import apply_trigger_job
@@ -141,6 +142,7 @@ APPLY: dict[str, Apply] = {
     "cancel_jobs_by_key": apply_cancel_jobs_by_key,
     "signal_job": signals.apply_signal_job,
     "restrict_session": apply_restrict_session,
+    "set_slots": apply_set_slots,
     "set_session_queues": apply_set_session_queues,
     "lease_many": apply_lease_many,
     "create_many": apply_create_many,

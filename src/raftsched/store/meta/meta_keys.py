@@ -85,6 +85,8 @@ META_ACCESS_MODE = b"access_mode"
 META_SESSION_NAMESPACE = b"session_namespace"
 # Prefix, then the id of an open session that accepts large payloads. The value is empty.
 META_SESSION_LARGE = b"session_large"
+# Prefix, then an open session's id: its worker's number of slots (u32). From level 6 on.
+META_SESSION_SLOTS = b"session_slots"
 # Present once the ready queue keeps each namespace in separate lanes, which begins when the first worker that is
 # restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that
 # namespaces shared, and then empty.

@@ -158,6 +158,12 @@ class AnyCommand(AnyOrder):
     def set_session_queues(self, session: int, queues: list[str]) -> None:
         self.node.want(Done, command_pb2.SetSessionQueues(session=session, queues=queues))
 
+    @precondition(lambda self: self.node.machine.level > 5)
+    @rule(session=st.integers(0, 4), slots=st.sampled_from([0, 1, 3, 500, 2**32 - 1]), is_lower_bound=st.booleans())
+    def set_slots(self, session: int, slots: int, is_lower_bound: bool) -> None:
+        sized = command_pb2.SessionSlots(session=session, slots=slots, is_lower_bound=is_lower_bound)
+        self.node.want(Done, command_pb2.SetSlots(sessions=[sized]))
+
     @precondition(lambda self: self.node.machine.level > 4)
     @rule(namespace=st.sampled_from(["default", "shop"]), task=st.sampled_from("abc"), session=st.integers(0, 4))
     def declare_tasks(self, namespace: str, task: str, session: int) -> None:
