@@ -8,11 +8,12 @@ executions.
 import math
 import sys
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
 
+from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.fire_loop import READY_ENOUGH
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
@@ -23,6 +24,7 @@ from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
+from raftsched.store.queues.outlier_rows import Pool
 
 # The most executions, commands and streams of a group that one round leases for. They bound the round's duration.
 LEASE_LIMIT = MAX_EXECUTIONS
@@ -79,6 +81,8 @@ class Stream:
     has_prefetched: bool = False
     # The worker's slots, as far as this stream's credit has shown them.
     slots: int = 0
+    # While its worker is ejected: a group of its own, which paces its leases apart from those of `group`.
+    apart: "Group | None" = None
     # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
     size_limit: int = LEASE_LIMIT
     bytes_limit: int = PAYLOAD_BYTES_LIMIT
@@ -151,6 +155,8 @@ class LeasePlanner:
         self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
         self._to_fire = 0
+        # Their pools, which are noted only while some worker is ejected.
+        self._coming: set[Pool] = set()
         self._is_stopped = False
         # The size of each lease that an open stream is sending in fragments.
         self._sending_bytes: dict[Stream, int] = {}
@@ -272,6 +278,8 @@ class LeasePlanner:
             if self._machine.ready_by_queue.get(queue, 0) >= READY_ENOUGH or not self._machine.served_queues():
                 continue
             self._to_fire += count
+            if self._machine.ejections:
+                self._coming.add(Pool(queue, handler))
             groups = self._groups.get(queue, {}).values()
             if able := [one for one in groups if one.available and one.handlers.takes(handler, namespace)]:
                 group = min(able, key=attrgetter("served_s"))
@@ -335,6 +343,8 @@ class LeasePlanner:
                 room.total -= likely
                 retries += is_retry
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
+        if self._machine.ejections:
+            self._plan_ejected(groups, proposals, claimed, now_s)
         self._likely, self._granted = LEASE_LIMIT - room.total, 0
         self._full_since_s = min(self._full_since_s, now_s) if room.is_full else math.inf
         self._asked = asked or self._asked
@@ -344,6 +354,32 @@ class LeasePlanner:
             proposals.insert(0, Proposal(command_pb2.Command(fire=fire), self._to_fire, _ignore))
             self._to_fire = 0
         return proposals
+
+    def _plan_ejected(
+        self, groups: Sequence[Group], proposals: list[Proposal], claimed: dict[str, int], now_s: float
+    ) -> None:
+        """Adds the leases of ejected workers: probes before the planned leases, and all others after them."""
+        machine, coming, self._coming = self._machine, self._coming, set()
+        most = len(proposals) + COMMANDS_AT_ONCE
+        for stream in [one for group in groups for one in group.available if one.session in machine.ejections]:
+            if len(proposals) == most:
+                return
+            group = stream.apart = stream.apart or Group(stream.queues, machine.handlers_of(stream.session))
+            is_due = partial(self._is_due, group, now_s=now_s)
+            if pool := ejected_streams.due_probe(machine, stream.session, coming, is_due):
+                queues, limit = [pool.queue], 1
+            elif (
+                wanted := ejected_streams.leftover(machine, stream.session, stream.queues, claimed, is_due)
+            ) and is_due(0):
+                queues, limit = [*group.next_queues()], min(wanted, stream.limit)
+                claimed.update({queue: claimed.get(queue, 0) + limit for queue in queues})
+            else:
+                continue
+            many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
+            probe = pool.handler if pool else ""
+            many.shares.add(session=stream.session, limit=limit, bytes_limit=stream.bytes_limit, probe=probe)
+            deliver = partial(self._deliver, group, [stream], limit)
+            proposals.insert(0 if pool else most, Proposal(command_pb2.Command(lease_many=many), limit, deliver))
 
     def _note_waits(self, group: Group, streams: Sequence[Stream]) -> None:
         self.awaited_since_s = min(self.awaited_since_s, max(group.available[streams[0]], self._full_since_s))
@@ -366,7 +402,9 @@ class LeasePlanner:
         found: dict[str, list[Group]] = {}
         for group in groups:
             for queue in group.queues:
-                if self._machine.leasable(queue, group.handlers) and any(one.free_slots for one in group.available):
+                if self._machine.leasable(queue, group.handlers) and any(
+                    one.free_slots for one in self._in_pools(group)
+                ):
                     found.setdefault(queue, []).append(group)
         return found
 
@@ -417,12 +455,17 @@ class LeasePlanner:
         """Returns how many of the wanted executions a chosen stream accounts for."""
         return stream.free_slots
 
+    def _in_pools(self, group: Group) -> Iterable[Stream]:
+        """Returns the available streams, without those of ejected workers."""
+        ejected = self._machine.ejections
+        return (one for one in group.available if one.session not in ejected) if ejected else group.available
+
     def _admitted(self, group: Group, now_s: float) -> Iterator[Stream]:
         """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""
         if not self._machine.has_suspects():
-            yield from group.available
+            yield from self._in_pools(group)
             return
-        for stream in group.available:
+        for stream in self._in_pools(group):
             times_ms = (self._machine.leasable_from_ms(stream.session, queue) for queue in group.queues)
             if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
                 yield stream

@@ -10,6 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
+from raftsched.store.queues.outlier_rows import Ejection, Pool
 
 OnResult = Callable[[Result], None]
 
@@ -34,6 +35,7 @@ class MachineViews(Protocol):
     ready_by_queue: Mapping[str, int]
     total_ready: int
     shard_owners: tuple[int, ...]
+    ejections: Mapping[int, Mapping[Pool, Ejection]]
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
@@ -42,6 +44,8 @@ class MachineViews(Protocol):
 
     def scan_due(self, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
         """Returns up to `limit` due entries, from the position `start` up to `until_ms`, with their lanes."""
+
+    def ready_since_ms(self, queue: str) -> int | None: ...
 
     def ready_in(self, lane: bytes) -> int:
         """Returns the number of ready executions in a lane."""

@@ -151,6 +151,7 @@ REPACKING = 5  # Large results and errors lie apart from their execution blocks,
 TIMELY_COMPACTION = 5  # The records of deleted executions leave the store by a deadline, whatever the backlog.
 TASK_SCHEDULES = 5  # The cluster decides from its workers' sessions which task schedules are live.
 SINGLE_PASS_SNAPSHOTS = 5  # A node that can run this level accepts a snapshot whose size and hash come last.
+OUTLIER_EJECTION = 6  # A worker that fails what others succeed at gets only probes.
 PLACEMENT = 6  # The cluster knows its workers' slots, and leases to the workers with the most room.
 
 

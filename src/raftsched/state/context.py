@@ -29,6 +29,7 @@ from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.occupancy import Occupancy
+from raftsched.state.scheduler.outliers import Outliers
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.suspects import Suspects
@@ -87,6 +88,7 @@ class ApplyContext:
         self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
         for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
             self.ready_for(suspicion).restore(records, blocks)
+        self.outliers = Outliers(self.writer)
         self.alerts = AlertIndex(self.writer)
         self.access = AccessState.load(self.writer)
         self.refusals = Refusals(self.writer)

@@ -70,6 +70,7 @@ from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
+from raftsched.store.queues.outlier_rows import Ejection, Pool
 
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
@@ -108,6 +109,8 @@ class Machine:
     shard_owners: tuple[int, ...]
     # The open worker sessions, by id. Other threads may look up a session, but must not iterate.
     sessions: Mapping[int, rows.SessionRow]
+    # The ejected workers, by session and pool. Only the core thread may read it.
+    ejections: Mapping[int, Mapping[Pool, Ejection]]
     # The running totals of jobs, executions, dead letters and so on.
     counters: meta_rows.StateRow
     # The index of the last entry that changed the cluster's members, and its serialized Membership; (0, b"") if the
@@ -156,6 +159,7 @@ class Machine:
         self.queues, self.total_ready = context.queues, context.queues.total_ready
         self.alerts, self.catalog = context.alerts, context.catalog
         self.sessions = context.sessions
+        self.ejections = context.outliers.ejections.by_session
         self.membership = context.membership
         if self.access_watchers and self.access is not context.access:
             self.access = context.access
@@ -387,6 +391,10 @@ class Machine:
         """Returns a snapshot of the queues' ready executions, suspects included, as (lane, count). Thread-safe."""
         ready_queues = self._context.ready, *self._context.suspects.ready_queues()
         return chain(*[ready.lane_counts(queues) for ready in ready_queues])
+
+    def ready_since_ms(self, queue: str) -> int | None:
+        """Returns the second in which the queue's oldest ready execution became ready."""
+        return self.queues.ready_since_ms.get(queue)
 
     def ready_in(self, lane: bytes) -> int:
         """Returns the number of ready executions in a lane."""

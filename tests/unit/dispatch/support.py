@@ -44,6 +44,7 @@ class Views:
     rewind: RewindRow = field(default_factory=RewindRow)
     ready_by_queue: dict[str, int] = field(default_factory=dict)
     shard_owners: tuple[int, ...] = (1,) * 32
+    ejections: dict[int, object] = field(default_factory=dict)
     due_ms: int | None = None
     # The earliest due time of a job. Anything that is due before it is a retry.
     job_due_ms: int | None = None

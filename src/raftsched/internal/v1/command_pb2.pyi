@@ -866,16 +866,18 @@ class LeaseMany(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[str]] = ..., shares: _Optional[_Iterable[_Union[LeaseShare, _Mapping]]] = ..., payload_bytes_limit: _Optional[int] = ...) -> None: ...
 
 class LeaseShare(_message.Message):
-    __slots__ = ("session", "limit", "prefetch", "bytes_limit")
+    __slots__ = ("session", "limit", "prefetch", "bytes_limit", "probe")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PREFETCH_FIELD_NUMBER: _ClassVar[int]
     BYTES_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PROBE_FIELD_NUMBER: _ClassVar[int]
     session: int
     limit: int
     prefetch: int
     bytes_limit: int
-    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ...) -> None: ...
+    probe: str
+    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ..., probe: _Optional[str] = ...) -> None: ...
 
 class LeasedBlock(_message.Message):
     __slots__ = ("token", "executions", "started_ms")

@@ -15,10 +15,12 @@ import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_QUEUES_MAX, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.suspicion import ALONE, BORROWS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.granting import grant
+from raftsched.state.commands.probing import take_probe
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.results import Leased, LeasedMany
 from raftsched.state.rules.children import cancelling
@@ -29,6 +31,7 @@ from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
+from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.allocation import allocate
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.selection import Selection
@@ -37,6 +40,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions import family_walks
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
+from raftsched.store.queues.outlier_rows import Pool
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 4_000
@@ -94,6 +98,8 @@ class _Leasing:
         self._payload_bytes_limit = command.payload_bytes_limit
         # How many more executions the command may lease.
         self._left = MAX_EXECUTIONS
+        # While an ejected worker is served, these replace the command's queues and the session's handlers.
+        self._narrowed: tuple[list[int], HandlerSet] | None = None
         self.served: set[int] = set()
         self.leases: dict[int, Leased] = {}
 
@@ -106,6 +112,9 @@ class _Leasing:
             if buckets.empty:
                 context.limits_eased(buckets.refill(context.now_ms, MAX_EXECUTIONS))
         budget, suspects = Budget(context.writer), context.suspects
+        if ejected := context.outliers.ejections.by_session:
+            for at in [at for at, session in sessions.items() if session in ejected]:
+                self._serve_ejected(at, sessions.pop(at), budget)
         if suspects:
             for at, session in sessions.items():
                 for ready, max_size in sources(context, session):
@@ -116,6 +125,29 @@ class _Leasing:
             }
         for _, alike in grouped([*map(context.worker_groups.handlers_of, sessions.values())], [*sessions]):
             self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
+
+    def _serve_ejected(self, at: int, session: int, budget: Budget) -> None:
+        """Grants the probe that the share asks for if that is due, or else work of the worker's other pools."""
+        context, probe = self._context, self._shares[at].probe
+        handlers, ejections = context.worker_groups.handlers_of(session), context.outliers.ejections.by_session[session]
+        ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
+        for pool in [Pool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
+            if (
+                self._left
+                and at not in self.served
+                and pool in ejections
+                and ejections[pool].probe_ms <= context.now_ms
+            ):
+                taken = take_probe(context, ids[pool.queue], ejected_offers.only(handlers, probe), ejections[pool])
+                if taken and (taken := _startable(context, taken)):
+                    self._grant(taken, arrays.ints([at]), measure(context, taken, 0).progress)
+                    context.outliers.note_probe(session, pool, context.now_ms)
+        for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
+            self._narrowed = [ids[queue] for queue in queues], left
+            for ready, max_size in sources(context, session):
+                if at not in self.served:
+                    self._serve([at], ready, max_size, budget)
+        self._narrowed = None
 
     def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int, budget: Budget) -> None:
         """Makes one selection for shares whose sessions have the same handlers."""
@@ -144,13 +176,13 @@ class _Leasing:
     ) -> tuple[Selection, Measured, Ints] | None:
         """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
         context = self._context
-        handlers = context.worker_groups.handlers_of(shares[0].session)
+        queues, handlers = self._narrowed or (self._queues, context.worker_groups.handlers_of(shares[0].session))
 
         def allocated(ids: Ints) -> tuple[Measured, Ints]:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
             return measured, allocate(shares, measured.sizes[: measured.fitting])
 
-        while (selection := ready.select(self._queues, limit, handlers)).parts:
+        while (selection := ready.select(queues, limit, handlers)).parts:
             measured, owners = allocated(selection.ids())
             if not handlers.takes_large and _separate_large(context, ready, selection, measured.found):
                 if budget.is_spent:
@@ -219,7 +251,7 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
     if session not in context.sessions:
         return None
     offered = [ready for ready, _ in sources(context, session)]
-    if context.suspects.is_reserved_for_suspect(session, context.now_ms):
+    if context.suspects.is_reserved_for_suspect(session, context.now_ms, context.outliers.ejections.by_session):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
     times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)

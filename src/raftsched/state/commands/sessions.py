@@ -17,7 +17,13 @@ from raftsched.state.commands import acknowledge, declare_tasks
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import expiry
-from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
+from raftsched.state.rules.executions import (
+    failures,
+    lease_blocks,
+    missing_handlers,
+    namespace_lanes,
+    outlier_detection,
+)
 from raftsched.state.rules.executions.transitions import RELEASE, is_in
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.row_budget import Budget
@@ -170,6 +176,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             continue
         _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
+        outlier_detection.on_heartbeat(context, renewal.session)
         # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
@@ -195,6 +202,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     if not holders.end_session(context, session, budget):
         _end_later(context, session, lost)
         return
+    outlier_detection.on_session_end(context, session)
     context.worker_groups.end(session)
     context.occupancy.set_slots(session, 0)
     declare_tasks.withdraw(context, session)

@@ -7,7 +7,7 @@ suspicion has a separate ready queue, and one lease contains executions of one s
 The ready queues of parents with the flag BORROWS are kept here too, and offer one execution for each lease.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import ALONE, BORROWS, group_size, is_suspect
@@ -148,7 +148,7 @@ class Suspects:
             if capacity > 0:
                 yield self._ready[suspicion], capacity
 
-    def is_reserved_for_suspect(self, session: int, now_ms: int) -> bool:
+    def is_reserved_for_suspect(self, session: int, now_ms: int, ejected: Container[int]) -> bool:
         """Whether an open session should get no other work, so that it becomes empty and a suspect can run alone there.
 
         The newest session of a worker group is chosen, since it is most likely the worker that restarted after the
@@ -161,11 +161,17 @@ class Suspects:
         handlers, queues = self._worker_groups.handlers_of(session), self._sessions[session].queues
         for queue in queues:
             from_ms = alone.leasable_from_ms(queue, handlers)
-            if from_ms is not None and from_ms <= now_ms and session == self._worker_groups.newest(queue, handlers):
+            if from_ms is not None and from_ms <= now_ms and session == self._newest(queue, handlers, ejected):
                 oldest_ms = self._oldest_lease_ms(session)
                 has_stand_in = all(len(self._worker_groups.members(served, handlers)) > 1 for served in queues)
                 return has_stand_in or oldest_ms is None or now_ms - oldest_ms < LONG_RUN_MS
         return False
+
+    def _newest(self, queue: str, handlers: HandlerSet, ejected: Container[int]) -> int:
+        """An ejected worker might not be allowed to run the suspect, so any other is preferred."""
+        if (newest := self._worker_groups.newest(queue, handlers)) not in ejected:
+            return newest
+        return max((one for one in self._worker_groups.members(queue, handlers) if one not in ejected), default=newest)
 
     def _oldest_lease_ms(self, session: int) -> int | None:
         cursor, prefix = self._writer.cursor(self._writer.tables.leases), keys.pack_id(session)

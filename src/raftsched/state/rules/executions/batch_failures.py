@@ -9,7 +9,7 @@ from raftsched.model import suspicion
 from raftsched.model.retry import jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.rules.executions import attempts, completions, failures, run_times
+from raftsched.state.rules.executions import attempts, completions, failures, outlier_detection, run_times
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
@@ -37,6 +37,7 @@ def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], 
 
 
 def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]) -> None:
+    outlier_detection.note_failures(context, ended, details)
     began_ms = _first_began_ms(ended)
     retry_ms = _retry_ms(context, ended, details, began_ms)
     is_retried = retry_ms >= 0

@@ -1,0 +1,310 @@
+"""Ejects a worker that fails what the others of its pool do not fail, and ends the ejection when it recovers.
+
+The terms are those of Envoy's outlier detection; scheduler/outliers.py defines them. Unlike a proxy, the cluster cannot
+wait for the others' successes, which may take minutes while a broken worker fails a whole backlog. So it ejects at
+once, and takes that back if most of the pool turns out to fail too. It blames the worker only later, once the ejection
+is confirmed (`Ejection.is_confirmed`).
+
+Failures are counted by tenant, so that one tenant's bad jobs neither eject a healthy worker nor hide a broken one. A
+tenant is identified by its interned id and that of its namespace. If the sweep reuses an id, two tenants briefly share
+a window, on all replicas alike.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache, partial
+from heapq import nsmallest
+from itertools import islice
+
+import numpy as np
+
+from raftsched.model import levels
+from raftsched.model.limits import DAY_MS
+from raftsched.model.retry import is_retryable
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.profile_columns import ProfileColumns, Traits
+from raftsched.state.rules.executions.failures import Failure
+from raftsched.state.scheduler.outliers import FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.outlier_rows import Ejection, Pool, Window
+
+# One attempt, in the unit of a window. After each failure, a window is scaled down to at most _WINDOW_SIZE.
+_ONE = 1_000
+_WINDOW_SIZE = 16 * _ONE
+# Thresholds, as (failures, percent of the attempts). A *failing* worker is ejected, unless more than half of its pool
+# is *affected*. The gap between the two keeps chance from ejecting a worker whose handler is flaky everywhere.
+_FAILING, _AFFECTED = (5, 85), (3, 40)
+# A worker has windows for this many tenants in a pool. All further tenants share the window _OTHER_TENANTS.
+_MAX_TENANTS, _OTHER_TENANTS = 4, 0
+_TENANT_BITS = 31
+# The most rows of windows. Beyond it, failures go uncounted and the pool would look healthy, so nobody is ejected.
+MAX_ROWS = 20_000
+# A window is dropped this long after its latest failure if successes outweigh the failures, and else after a day.
+_FORGOTTEN_MS = 10_000
+# `Ejection.survival_ms` is this multiple of the time that the failures took, and at least the minimum.
+_SURVIVAL_FACTOR, _LEAST_SURVIVAL_MS = 4, 3_000
+# The leases of one burst reach all workers within this time.
+_SAME_BURST_MS = 1_000
+# What runs elsewhere is sampled from the newest lease blocks of a few workers.
+_SAMPLED_WORKERS, _SAMPLED_BLOCKS = 8, 32
+
+
+def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> None:
+    """Counts failed attempts against their workers. An error that rules out a retry is the job's fault."""
+    if context.level < levels.OUTLIER_EJECTION or not (failed := ended.where(_are_retryable(context, ended, details))):
+        return
+    columns, outliers = context.catalog.columns(failed["profile"]), context.outliers
+    tenants, sessions = _tenants(columns), failed["session"]
+    for pool, in_pool in _by_pool(columns, sorted({*map(_pool_of, columns.counts)})):
+        failing = []
+        for session, positions in arrays.positions_by_value(sessions[in_pool]):
+            own = in_pool[positions]
+            if outliers.windows.count < MAX_ROWS or outliers.windows.get(session, pool):
+                over = _count_failures(context, session, pool, tenants[own])
+                if ejection := outliers.ejections.get(session, pool):
+                    _note_failed_probes(context, session, pool, ejection, failed.take(own))
+                else:
+                    failing += [(session, tenant, own) for tenant in over]
+        comparison = _Comparison(context, pool)
+        for session, tenant, own in failing if outliers.windows.count < MAX_ROWS else ():
+            if not outliers.ejections.get(session, pool) and comparison.may_eject(session, tenant):
+                outliers.set_ejection(session, pool, _new_ejection(context, tenant, failed.take(own)))
+        _readmit_majority(context, pool)
+
+
+def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
+    """Counts successes for the workers that have failed lately, and as evidence against the ejected ones."""
+    outliers = context.outliers
+    if not (watched := outliers.windows.by_pool):
+        return
+    columns, sessions = context.catalog.columns(succeeded["profile"]), succeeded["session"]
+    for pool, in_pool in _by_pool(columns, sorted(watched.keys() & map(_pool_of, columns.counts))):
+        counts = arrays.counts_by_value(sessions[in_pool])
+        for session in sorted(counts.keys() & watched[pool].keys()):
+            more = counts[session] * _ONE
+            each = watched[pool][session].items()
+            windows = {tenant: Window(one.failures, one.successes + more, one.failed_ms) for tenant, one in each}
+            outliers.set_windows(session, pool, windows)
+        for session, ejection in sorted(outliers.ejections.by_pool.get(pool, {}).items()):
+            if session in counts:
+                newest = int(succeeded["token"][in_pool][sessions[in_pool] == session].max())
+                _note_own_success(context, session, pool, ejection, newest)
+            elif ejection.successes_elsewhere < PROBE_SPACING or not ejection.others_succeed:
+                is_later = succeeded["token"][in_pool] > ejection.token
+                has_tenant = _includes(_tenants(columns.take(in_pool[is_later])), ejection.tenant)
+                changed = ejection._replace(
+                    successes_elsewhere=min(PROBE_SPACING, ejection.successes_elsewhere + len(in_pool)),
+                    others_succeed=ejection.others_succeed or has_tenant,
+                )
+                outliers.set_ejection(session, pool, changed)
+
+
+def on_heartbeat(context: ApplyContext, session: int) -> None:
+    """Applies the rules that depend on time or on the pool's members. Also repairs times after a clock rewind."""
+    outliers, now_ms = context.outliers, context.now_ms
+    if session not in outliers.windows.by_session:
+        return
+    for pool, windows in sorted(outliers.windows.by_session[session].items()):
+        kept = {tenant: one for tenant, one in windows.items() if not _is_outdated(one, now_ms)}
+        if len(kept) < len(windows):
+            outliers.set_windows(session, pool, kept)
+        if ejection := outliers.ejections.get(session, pool):
+            was_rewound = ejection.probe_ms > now_ms + LONGEST_PROBE_MS
+            if was_rewound or ejection.tenant not in kept or pool.queue not in context.sessions[session].queues:
+                outliers.forget(session, pool)
+    if ejections := outliers.ejections.by_session.get(session):
+        running = _Running(context)
+        for pool, ejection in sorted(ejections.items()):
+            _review(context, session, pool, ejection, running)
+
+
+def on_session_end(context: ApplyContext, session: int) -> None:
+    for pool in sorted(context.outliers.windows.by_session.get(session, ())):
+        context.outliers.forget(session, pool)
+
+
+class _Running:
+    """Samples what workers have leased, during one command."""
+
+    def __init__(self, context: ApplyContext) -> None:
+        self._leases_of = cache(partial(_newest_leases, context))
+
+    def tenants(self, sessions: list[int], pool: Pool, from_ms: int = 0, until_ms: int = keys.MAX_MS) -> Ints:
+        """Returns the tenants of the pool's unfinished attempts that were leased between the two times."""
+        found = [arrays.ints([])]
+        for leased_ms, tenants in filter(None, [self._leases_of(session).get(pool) for session in sessions]):
+            found.append(tenants[(from_ms <= leased_ms) & (leased_ms <= until_ms)])
+        return np.concatenate(found)
+
+
+class _Comparison:
+    """Compares workers with the rest of their pool. It caches its counts, so it is valid until windows change."""
+
+    def __init__(self, context: ApplyContext, pool: Pool, running: _Running | None = None) -> None:
+        self._context = context
+        self._pool = pool
+        self._running = running or _Running(context)
+        self._healthy: dict[tuple[str, int, tuple[int, int]], list[int]] = {}
+
+    def may_eject(self, session: int, tenant: int) -> bool:
+        """Whether enough of the pool is healthy, and is not just busy with the jobs of other tenants."""
+        if not (others := self.healthy(session, tenant, _AFFECTED)):
+            return False
+        elsewhere = self._running.tenants(others, self._pool)
+        return not len(elsewhere) or _includes(elsewhere, tenant)
+
+    def healthy(self, session: int, tenant: int, threshold: tuple[int, int]) -> list[int]:
+        """Returns some workers that are below the threshold, or none unless those are at least half of the pool.
+
+        Only workers that can take over the session's work count: they serve its namespaces, and are not draining.
+        """
+        case = self._context.worker_groups.handlers_of(session).namespace, tenant, threshold
+        if case not in self._healthy:
+            self._healthy[case] = self._find_healthy(*case)
+        return self._healthy[case]
+
+    def _find_healthy(self, namespace: str, tenant: int, threshold: tuple[int, int]) -> list[int]:
+        context, pool = self._context, self._pool
+        members = {
+            session
+            for handlers in context.worker_groups.serving(pool.queue)
+            if handlers.takes(pool.handler, namespace)
+            for session in context.worker_groups.members(pool.queue, handlers)
+            if not context.sessions[session].draining
+        }
+        healthy = members.difference(context.outliers.ejections.by_pool.get(pool, ()))
+        for session, windows in context.outliers.windows.by_pool.get(pool, {}).items():
+            if _exceeds(windows.get(tenant) or windows.get(_OTHER_TENANTS), threshold):
+                healthy.discard(session)
+        return nsmallest(_SAMPLED_WORKERS, healthy) if 2 * len(healthy) >= len(members) else []
+
+    def is_minority(self, session: int, ejection: Ejection) -> bool:
+        """Whether an ejection may last. A few bad jobs on the other workers do not end one that is confirmed."""
+        return bool(self.healthy(session, ejection.tenant, _FAILING if ejection.is_confirmed else _AFFECTED))
+
+
+def _are_retryable(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Mask:
+    """Returns which errors allow a retry, whether or not attempts are left."""
+    profiles = context.catalog.columns(ended["profile"]).settings()
+    # Executions that failed together share these objects.
+    cases = [*zip(map(id, profiles), map(id, details), strict=True)]
+    known = {
+        case: not detail.permanent and is_retryable(detail.classes, profile.message.non_retryable_errors)
+        for case, (profile, detail) in dict(zip(cases, zip(profiles, details, strict=True), strict=True)).items()
+    }
+    return np.array([*map(known.__getitem__, cases)], np.bool_)
+
+
+def _count_failures(context: ApplyContext, session: int, pool: Pool, tenants: Ints) -> list[int]:
+    """Adds a failure for each item of `tenants`, and returns the keys of the changed windows that are now failing."""
+    windows, added = dict(context.outliers.windows.get(session, pool) or {}), dict[int, int]()
+    for tenant, count in arrays.counts_by_value(tenants).items():
+        key = tenant if tenant in windows or len(windows) < _MAX_TENANTS else _OTHER_TENANTS
+        windows.setdefault(key, Window())
+        added[key] = added.get(key, 0) + count * _ONE
+    for key, more in added.items():
+        failures, successes = windows[key].failures + more, windows[key].successes
+        total = max(_WINDOW_SIZE, failures + successes)
+        windows[key] = Window(failures * _WINDOW_SIZE // total, successes * _WINDOW_SIZE // total, context.now_ms)
+    context.outliers.set_windows(session, pool, windows)
+    return [key for key in added if _exceeds(windows[key], _FAILING)]
+
+
+def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) -> Ejection:
+    leased_ms, now_ms = failed["leased_ms"], context.now_ms
+    return Ejection(
+        tenant=tenant,
+        since_ms=now_ms,
+        token=context.token,
+        leased_ms=int(leased_ms.max()),
+        survival_ms=max(_LEAST_SURVIVAL_MS, _SURVIVAL_FACTOR * (now_ms - int(leased_ms.min()))),
+        execution=failed.ids.item(-1),
+        probe_ms=now_ms + FIRST_PROBE_MS,
+    )
+
+
+def _note_failed_probes(
+    context: ApplyContext, session: int, pool: Pool, ejection: Ejection, failed: ExecutionBatch
+) -> None:
+    if count := int(np.count_nonzero(failed["token"] > ejection.token)):
+        changed = ejection._replace(failed_probes=ejection.failed_probes + count, execution=failed.ids.item(-1))
+        context.outliers.set_ejection(session, pool, changed)
+
+
+def _note_own_success(context: ApplyContext, session: int, pool: Pool, ejection: Ejection, token: int) -> None:
+    """A probe's success ends the ejection. An older attempt may have begun before the fault, so it proves less."""
+    outliers = context.outliers
+    if token > ejection.token:
+        outliers.forget(session, pool)
+    elif not (ejection.failed_probes or _exceeds(outliers.windows.by_pool[pool][session][ejection.tenant], _FAILING)):
+        outliers.set_ejection(session, pool, None)
+
+
+def _readmit_majority(context: ApplyContext, pool: Pool) -> None:
+    comparison = _Comparison(context, pool)
+    for session, ejection in sorted(context.outliers.ejections.by_pool.get(pool, {}).items()):
+        if not comparison.is_minority(session, ejection):
+            context.outliers.set_ejection(session, pool, None)
+
+
+def _review(context: ApplyContext, session: int, pool: Pool, ejection: Ejection, running: _Running) -> None:
+    """Checks an ejection against the pool's current members, and against attempts that have run for long."""
+    outliers, comparison = context.outliers, _Comparison(context, pool, running)
+    until_ms = context.now_ms - ejection.survival_ms
+    if len(running.tenants([session], pool, ejection.leased_ms, until_ms)):
+        outliers.forget(session, pool)
+    elif not comparison.is_minority(session, ejection):
+        outliers.set_ejection(session, pool, None)
+    elif not ejection.others_succeed:
+        others = comparison.healthy(session, ejection.tenant, _AFFECTED)
+        if _includes(running.tenants(others, pool, ejection.leased_ms - _SAME_BURST_MS, until_ms), ejection.tenant):
+            outliers.set_ejection(session, pool, ejection._replace(others_succeed=True))
+        elif not comparison.may_eject(session, ejection.tenant):
+            outliers.set_ejection(session, pool, None)
+
+
+def _newest_leases(context: ApplyContext, session: int) -> Mapping[Pool, tuple[Ints, Ints]]:
+    """Returns, by pool, the lease time and the tenant of each profile in the session's newest lease blocks."""
+    cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
+    has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
+    newest = islice(cursor.iterprev(), _SAMPLED_BLOCKS) if has_row else ()
+    if not (blocks := [rows.LeaseRow.unpack(value) for key, value in newest if key.startswith(prefix)]):
+        return {}
+    columns = context.catalog.columns(arrays.ints([profile for block in blocks for profile in block.profiles]))
+    leased_ms = arrays.ints([block.leased_ms for block in blocks]).repeat([len(block.profiles) for block in blocks])
+    tenants, pools = _tenants(columns), sorted({*map(_pool_of, columns.counts)})
+    return {pool: (leased_ms[in_pool], tenants[in_pool]) for pool, in_pool in _by_pool(columns, pools)}
+
+
+def _exceeds(window: Window | None, threshold: tuple[int, int]) -> bool:
+    if window is None:
+        return False
+    failures, percent = threshold
+    return window.failures >= failures * _ONE and 100 * window.failures >= percent * sum(window[:2])
+
+
+def _is_outdated(window: Window, now_ms: int) -> bool:
+    """A failure in the future is from before a rewind of the clock, and is outdated too."""
+    is_outweighed = window.successes >= _WINDOW_SIZE and not _exceeds(window, _AFFECTED)
+    return not 0 <= now_ms - window.failed_ms <= (_FORGOTTEN_MS if is_outweighed else DAY_MS)
+
+
+def _includes(tenants: Ints, tenant: int) -> bool:
+    return bool(len(tenants) if tenant == _OTHER_TENANTS else np.count_nonzero(tenants == tenant))
+
+
+def _tenants(columns: ProfileColumns) -> Ints:
+    return (columns["namespace"] << _TENANT_BITS) ^ columns["tenant"]
+
+
+def _pool_of(traits: Traits) -> Pool:
+    return Pool(traits.source.queue, traits.source.handler)
+
+
+def _by_pool(columns: ProfileColumns, pools: list[Pool]) -> Iterator[tuple[Pool, Ints]]:
+    """Yields each of the pools with the positions of its items."""
+    if numbers := {pool: number for number, pool in enumerate(pools)}:
+        for number, positions in arrays.positions_by_value(columns.each(lambda one: numbers.get(_pool_of(one), -1))):
+            if number >= 0:
+                yield pools[number], positions

@@ -1,0 +1,301 @@
+"""Outlier ejection on a real state machine, with a lease planner for each node and workers that act in virtual time."""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.dispatch.lease_planner import LeasePlanner
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Leased
+from raftsched.store import keys
+from raftsched.store.queues import outlier_rows
+from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.machines import QUEUE, Node
+
+STEP_MS, HOUR_MS = 100, 3_600_000
+Fails = Callable[[command_pb2.Profile], bool]
+
+
+def always(_job: command_pb2.Profile) -> bool:
+    return True
+
+
+def never(_job: command_pb2.Profile) -> bool:
+    return False
+
+
+@dataclass
+class Worker:
+    session: int
+    planner: LeasePlanner
+    fails: Fails
+    credit: int
+    # Each attempt's end, token, execution, and whether it fails.
+    running: list[tuple[int, int, int, bool]] = field(default_factory=list)
+    started: Counter[str] = field(default_factory=Counter)
+
+
+class Fleet:
+    """A failure takes one step and has the fields in `failure`. A success takes `run_ms`."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.clock, self.submitted = node, ManualClock(wall=node.now_ms), Submitted()
+        self.planners = [LeasePlanner(machine=node.machine, submit=self.submitted, clock=self.clock) for _ in range(3)]
+        self.workers: list[Worker] = []
+        self.nodes, self.run_ms, self.succeeded = 1, 500, 0
+        self.failure: dict[str, Any] = {}
+        self.ever_ejected: set[int] = set()
+        self.ever_blamed: set[int] = set()
+
+    def add(self, fails: Fails = never, *, slots: int = 8, queues: Sequence[str] = (QUEUE,)) -> Worker:
+        session = self.node.open_session(*queues, ttl_ms=HOUR_MS)
+        worker = Worker(session, self.planners[session % self.nodes], fails, slots)
+
+        def start(leased: Leased) -> None:
+            for execution, job in zip(leased.executions, map(self.node.machine.profile, leased.profiles), strict=True):
+                failed = worker.fails(job)
+                worker.running.append((self.node.now_ms + self.run_ms * (not failed), leased.token, execution, failed))
+                worker.started[job.handler] += 1
+
+        worker.planner.open(session, session, queues, start, frozenset({"mail", "other"}))
+        worker.planner.credit(session, slots)
+        self.workers.append(worker)
+        return worker
+
+    def add_many(self, count: int, fails: Fails = never) -> list[Worker]:
+        return [self.add(fails) for _ in range(count)]
+
+    def stop(self, worker: Worker) -> None:
+        self.workers.remove(worker)
+        worker.planner.close(worker.session)
+        self.node.do(command_pb2.CloseSession(session=worker.session))
+
+    def send(self, count: int, **settings: Any) -> None:
+        defaults = {"handler": "mail", "max_attempts": 3, "initial_backoff_ms": 1_000, "run_timeout_ms": 0}
+        self.node.create(count, due_ms=self.node.now_ms, **defaults | settings)
+
+    def run(self, seconds: float) -> None:
+        for _ in range(round(seconds * 1_000 / STEP_MS)):
+            self.skip(STEP_MS)
+            self._report()
+            self.node.fire()
+            for planner in self.planners[: self.nodes]:
+                self._apply()
+                for proposal in planner.plan_slots() + planner.plan():
+                    self.submitted(*proposal)
+                self._apply()
+            self.ever_ejected |= self.ejected()
+            self.ever_blamed |= self.blamed()
+
+    def skip(self, by_ms: int) -> None:
+        self.node.advance(by_ms)
+        self.clock.now_s, self.clock.wall = self.clock.now_s + by_ms / 1_000, self.node.now_ms
+
+    def ejected(self) -> set[int]:
+        return set(self.node.machine.ejections)
+
+    def blamed(self) -> set[int]:
+        ejections = outlier_rows.read_ejections(self.node.machine.view())
+        return {session for session, _, ejection in ejections if ejection.is_confirmed}
+
+    @property
+    def dead_letters(self) -> int:
+        return self.node.machine.counters.dead_letters
+
+    def _apply(self) -> None:
+        while self.submitted.waiting:
+            self.submitted.resolve(self.node.do(self.submitted.commands[-len(self.submitted.waiting)]))
+
+    def _report(self) -> None:
+        ack, fail, now_ms = command_pb2.Ack(), command_pb2.Fail(), self.node.now_ms
+        for worker in self.workers:
+            ended = [one for one in worker.running if one[0] <= now_ms]
+            worker.running = [one for one in worker.running if one[0] > now_ms]
+            for _, token, execution, failed in ended:
+                if failed:
+                    fail.failures.add(token=token, execution=execution, error="no database", **self.failure)
+                else:
+                    times = {"started_ms": keys.pack_id(now_ms - self.run_ms), "ended_ms": keys.pack_id(now_ms)}
+                    ack.blocks.add(token=token, executions=keys.pack_id(execution), **times)
+            worker.credit += len(ended)
+            worker.planner.credit(worker.session, worker.credit)
+            if now_ms % 1_000 == 0:
+                self.node.renew(worker.session, grant_timeout_ms=100 * HOUR_MS)
+        self.succeeded += len(ack.blocks)
+        self.node.batch(*[report for report in (ack, fail) if report.ByteSize()])
+
+
+@pytest.fixture
+def fleet(tmp_path: Path) -> Iterator[Fleet]:
+    node = Node(tmp_path)
+    yield Fleet(node)
+    node.check()
+    before = dict(node.machine.ejections)
+    node.machine.commit()
+    node.reopen()
+    assert node.machine.ejections == before
+    node.machine.close()
+
+
+@pytest.mark.parametrize(
+    ("healthy", "broken", "nodes", "tenants"), [(4, 1, 1, 1), (3, 2, 1, 1), (1, 1, 1, 1), (4, 1, 3, 1), (2, 1, 1, 200)]
+)
+def test_broken_workers_get_only_probes_and_slow_nobody(
+    fleet: Fleet, healthy: int, broken: int, nodes: int, tenants: int
+) -> None:
+    fleet.nodes = nodes
+    fleet.add_many(healthy)
+    bad = fleet.add_many(broken, always)
+    fleet.send(500, tenants=[f"t{number}" for number in range(tenants)])
+    fleet.run(6.1)
+    assert fleet.ever_ejected == fleet.blamed() == {one.session for one in bad}
+    assert max(one.started["mail"] for one in bad) <= 20
+    assert (fleet.dead_letters, fleet.succeeded) == (0, healthy * 8 * 12)
+
+
+def test_jobs_with_one_attempt_lose_only_the_first_lease_and_the_probes(fleet: Fleet) -> None:
+    fleet.add_many(2)
+    fleet.add(always)
+    fleet.send(300, max_attempts=1)
+    fleet.run(5)
+    assert fleet.dead_letters <= 8 + 3
+
+
+@pytest.mark.parametrize("run_ms", [500, HOUR_MS])
+def test_a_probe_that_succeeds_or_keeps_running_ends_the_ejection(fleet: Fleet, run_ms: int) -> None:
+    fleet.run_ms = run_ms
+    fleet.add()
+    bad = fleet.add(always)
+    fleet.send(400)
+    fleet.run(4)
+    assert fleet.blamed() == {bad.session}
+    bad.fails = never
+    fleet.run(6)
+    assert (fleet.ejected(), len(bad.running), fleet.dead_letters) == (set(), 8, 0)
+
+
+def test_a_worker_is_not_blamed_while_the_others_only_run_older_jobs(fleet: Fleet) -> None:
+    fleet.run_ms = HOUR_MS
+    fleet.add()
+    fleet.send(100)
+    fleet.run(2)
+    bad = fleet.add(always)
+    fleet.run(10)
+    assert (fleet.ejected(), fleet.ever_blamed, fleet.dead_letters) == ({bad.session}, set(), 0)
+
+
+def test_a_worker_keeps_the_handlers_that_work_and_the_queues_that_only_it_serves(fleet: Fleet) -> None:
+    fleet.add()
+    bad = fleet.add(lambda job: (job.queue, job.handler) == (QUEUE, "mail"), queues=(QUEUE, "own"))
+    fleet.send(200)
+    fleet.send(200, handler="other")
+    fleet.run(4)
+    assert [*fleet.node.machine.ejections[bad.session]] == [(QUEUE, "mail")]
+    assert bad.started["other"] >= 45
+    fleet.send(8, queue="own")
+    fleet.run(2)
+    assert (fleet.node.machine.ready_by_queue["own"], fleet.blamed()) == (0, {bad.session})
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_few_jobs_of_a_trickle_are_probes_and_they_find_the_recovery(fleet: Fleet, nodes: int) -> None:
+    def trickle(count: int) -> None:
+        for _ in range(count):
+            fleet.send(1, max_attempts=1)
+            fleet.run(0.2)
+            fleet.skip(60_000)
+
+    fleet.nodes = nodes
+    bad = fleet.add(always, slots=100)
+    fleet.add()
+    trickle(30)
+    assert fleet.blamed() == {bad.session}
+    assert fleet.dead_letters <= 5 + 4
+    bad.fails = never
+    trickle(20)
+    assert not fleet.ejected()
+
+
+def test_an_ejection_ends_when_it_would_hold_back_most_of_the_pool(fleet: Fleet) -> None:
+    healthy, broken = fleet.add_many(2), fleet.add_many(2, always)
+    fleet.send(200)
+    fleet.run(3)
+    assert fleet.blamed() == {one.session for one in broken}
+    fleet.stop(healthy[0])
+    fleet.run(1)
+    assert len(fleet.ejected()) <= 1
+    fleet.stop(healthy[1])
+    fleet.run(1)
+    assert not fleet.ejected()
+    for worker in broken:
+        fleet.stop(worker)
+    assert not [*outlier_rows.read_windows(fleet.node.machine.view())]
+
+
+def test_a_general_outage_blames_only_the_worker_that_stays_broken_after_it(fleet: Fleet) -> None:
+    workers = fleet.add_many(3)
+    fleet.send(800)
+    fleet.run(1)
+    for worker in workers:
+        worker.fails = always
+    fleet.run(2)
+    assert not fleet.ever_ejected
+    workers[0].fails = workers[1].fails = never
+    fleet.run(6)
+    assert fleet.ever_ejected == fleet.blamed() == {workers[2].session}
+
+
+def test_a_tenants_bad_jobs_do_not_eject_the_only_worker_with_free_slots(fleet: Fleet) -> None:
+    fleet.run_ms = HOUR_MS
+    fleet.add()
+    fleet.send(8)
+    fleet.run(0.5)
+    fleet.add(lambda job: job.tenant == "bad")
+    fleet.send(50, tenants=["bad"])
+    fleet.run(2)
+    assert not fleet.ever_ejected
+
+
+def test_a_tenants_bad_jobs_do_not_hide_a_broken_worker(fleet: Fleet) -> None:
+    fleet.add_many(2, lambda job: job.tenant == "bad")
+    bad = fleet.add(always)
+    fleet.send(800, tenants=["bad", "good"])
+    fleet.run(5)
+    assert fleet.ever_blamed == fleet.ejected() == {bad.session}
+
+
+@pytest.mark.parametrize("share", [0.3, 0.6, 0.9])
+def test_a_handler_that_is_flaky_everywhere_blames_nobody(fleet: Fleet, share: float) -> None:
+    draw = random.Random(1).random
+    fleet.add_many(3, lambda _job: draw() < share)
+    fleet.send(300)
+    fleet.run(4)
+    assert not fleet.ever_blamed | fleet.ejected()
+
+
+@pytest.mark.parametrize(
+    "failure", [{"permanent": True}, {"snooze": True, "retry_after_ms": 1_000}, {"error_classes": ["BadInput"]}]
+)
+def test_permanent_errors_and_snoozes_eject_nobody(fleet: Fleet, failure: dict[str, Any]) -> None:
+    fleet.failure = failure
+    fleet.add()
+    fleet.add(always)
+    fleet.send(50, non_retryable_errors=["BadInput"])
+    fleet.run(1)
+    assert not fleet.ever_ejected
+
+
+def test_a_rewind_of_the_clock_does_not_delay_the_recovery(fleet: Fleet) -> None:
+    fleet.add()
+    bad = fleet.add(always)
+    fleet.send(50)
+    fleet.run(1)
+    assert fleet.ejected()
+    fleet.node.rewind(HOUR_MS)
+    fleet.node.renew(bad.session)
+    assert not fleet.ejected()
