@@ -9,7 +9,7 @@ from typing import Any
 from bench.apply_hot_path import NODE, QUEUE, START_MS, open_machine
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.leader_duties import TICK_LIMIT
-from raftsched.dispatch.lease_planner import LEASE_LIMIT
+from raftsched.dispatch.stream_groups import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.raft.config import APPLY_SLICE_MS
 from raftsched.state.results import Leased, Rejected, Result

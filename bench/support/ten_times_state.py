@@ -9,7 +9,7 @@ from pathlib import Path
 from bench.apply_hot_path import QUEUE
 from bench.support.single_machine import DAY_MS, Bench, ack, profile
 from raftsched.dispatch.fire_loop import FIRE_LIMIT, READY_ENOUGH
-from raftsched.dispatch.lease_planner import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT
+from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.state.results import Leased

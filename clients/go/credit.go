@@ -1,6 +1,7 @@
 package raftsched
 
 import (
+	"math"
 	"time"
 
 	pb "raftsched/raftschedv1"
@@ -55,13 +56,22 @@ func (s *session) planCredit(home *stream, now time.Duration) {
 	home.planned = credit{total, min(total, max(0, free))}
 }
 
+func (s *session) offeredSlots() uint32 {
+	if s.draining {
+		return 0
+	}
+	return uint32(min(s.Concurrency, math.MaxInt32))
+}
+
 func (st *stream) creditChanged() bool {
 	return st.planned.total != st.credit.total || st.usesExchanges && st.planned.slots > st.credit.slots
 }
 
-func (st *stream) addCredit() {
+// addCredit sends the planned credit if it has changed, along with the worker's number of slots (rule W53).
+func (st *stream) addCredit(slots uint32) {
 	if st.creditChanged() {
 		message := &pb.Credit{Total: uint64(st.received + st.planned.total), Withdraw: st.planned.total < st.credit.total}
+		message.Slots = &slots
 		if st.usesExchanges {
 			message.Prefetch = uint32(st.planned.total - st.planned.slots)
 		}

@@ -61,7 +61,7 @@ func (s *session) flush(now time.Duration) {
 				s.addReports(st, &s.unsent, now)
 			}
 			// Credit is withdrawn first, or the released executions would come straight back.
-			st.addCredit()
+			st.addCredit(s.offeredSlots())
 			if st == home {
 				s.addReleases(st)
 			}

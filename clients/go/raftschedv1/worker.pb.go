@@ -862,6 +862,8 @@ type Hello struct {
 	AcceptsLargePayloads bool `protobuf:"varint,8,opt,name=accepts_large_payloads,json=acceptsLargePayloads,proto3" json:"accepts_large_payloads,omitempty"`
 	// True if the worker understands Fragment. A LeaseBatch with such a payload then arrives in fragments. Since 0.5.0.
 	UsesFragments bool `protobuf:"varint,9,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
+	// Set it if some handlers can use only a part of the worker's slots. Ignored below cluster level 6. Since 0.6.0.
+	SlotPool      *SlotPool `protobuf:"bytes,20,opt,name=slot_pool,json=slotPool,proto3" json:"slot_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -959,6 +961,69 @@ func (x *Hello) GetUsesFragments() bool {
 	return false
 }
 
+func (x *Hello) GetSlotPool() *SlotPool {
+	if x != nil {
+		return x.SlotPool
+	}
+	return nil
+}
+
+// A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their
+// executions need credit both in Credit.total and in Credit.pool_total, and arrive in batches of their own.
+type SlotPool struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1–10,000 handlers. A later stream of the session may add handlers.
+	Handlers []string `protobuf:"bytes,1,rep,name=handlers,proto3" json:"handlers,omitempty"`
+	// 1–1,000,000.
+	Slots         uint32 `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlotPool) Reset() {
+	*x = SlotPool{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlotPool) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlotPool) ProtoMessage() {}
+
+func (x *SlotPool) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlotPool.ProtoReflect.Descriptor instead.
+func (*SlotPool) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SlotPool) GetHandlers() []string {
+	if x != nil {
+		return x.Handlers
+	}
+	return nil
+}
+
+func (x *SlotPool) GetSlots() uint32 {
+	if x != nil {
+		return x.Slots
+	}
+	return 0
+}
+
 type Welcome struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -983,7 +1048,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1060,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[7]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1073,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Welcome) GetSession() uint64 {
@@ -1077,14 +1142,21 @@ type Credit struct {
 	Withdraw bool `protobuf:"varint,2,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
 	// How many executions, at the end of `total`, would have to wait for a slot. A node fills the free slots of all its
 	// workers before it lets any of them prefetch. Since 0.5.0.
-	Prefetch      uint32 `protobuf:"varint,3,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
+	Prefetch uint32 `protobuf:"varint,3,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
+	// How many handlers the whole worker can run at once, or 0 while it is paused or draining. Without it, the node
+	// infers the number from the credit. Since 0.6.0.
+	Slots *uint32 `protobuf:"varint,4,opt,name=slots,proto3,oneof" json:"slots,omitempty"`
+	// Like `total` and `prefetch`, but they count only the batches with `is_pooled`. Each Credit replaces both, even with
+	// lower values. Since 0.6.0.
+	PoolTotal     uint64 `protobuf:"varint,5,opt,name=pool_total,json=poolTotal,proto3" json:"pool_total,omitempty"`
+	PoolPrefetch  uint32 `protobuf:"varint,6,opt,name=pool_prefetch,json=poolPrefetch,proto3" json:"pool_prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Credit) Reset() {
 	*x = Credit{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1096,7 +1168,7 @@ func (x *Credit) String() string {
 func (*Credit) ProtoMessage() {}
 
 func (x *Credit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[8]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1109,7 +1181,7 @@ func (x *Credit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Credit.ProtoReflect.Descriptor instead.
 func (*Credit) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Credit) GetTotal() uint64 {
@@ -1129,6 +1201,27 @@ func (x *Credit) GetWithdraw() bool {
 func (x *Credit) GetPrefetch() uint32 {
 	if x != nil {
 		return x.Prefetch
+	}
+	return 0
+}
+
+func (x *Credit) GetSlots() uint32 {
+	if x != nil && x.Slots != nil {
+		return *x.Slots
+	}
+	return 0
+}
+
+func (x *Credit) GetPoolTotal() uint64 {
+	if x != nil {
+		return x.PoolTotal
+	}
+	return 0
+}
+
+func (x *Credit) GetPoolPrefetch() uint32 {
+	if x != nil {
+		return x.PoolPrefetch
 	}
 	return 0
 }
@@ -1172,13 +1265,15 @@ type LeaseBatch struct {
 	JournalEntries map[uint64]uint32 `protobuf:"bytes,16,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// True if a result may have 4 MiB, as from cluster level 5 on. Otherwise the limit is 64 KiB. Since 0.5.0.
 	AllowsLargeResults bool `protobuf:"varint,17,opt,name=allows_large_results,json=allowsLargeResults,proto3" json:"allows_large_results,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// True if the batch has used Credit.pool_total. Since 0.6.0.
+	IsPooled      bool `protobuf:"varint,20,opt,name=is_pooled,json=isPooled,proto3" json:"is_pooled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
 	*x = LeaseBatch{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1285,7 @@ func (x *LeaseBatch) String() string {
 func (*LeaseBatch) ProtoMessage() {}
 
 func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[9]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1298,7 @@ func (x *LeaseBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseBatch.ProtoReflect.Descriptor instead.
 func (*LeaseBatch) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseBatch) GetToken() uint64 {
@@ -1325,6 +1420,13 @@ func (x *LeaseBatch) GetAllowsLargeResults() bool {
 	return false
 }
 
+func (x *LeaseBatch) GetIsPooled() bool {
+	if x != nil {
+		return x.IsPooled
+	}
+	return false
+}
+
 // The W3C trace context of the call that led to some executions of a batch.
 type TraceContext struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -1340,7 +1442,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1454,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[10]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1467,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TraceContext) GetExecutionIds() []uint64 {
@@ -1406,7 +1508,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1418,7 +1520,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[11]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1431,7 +1533,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Receipt) GetToken() uint64 {
@@ -1453,7 +1555,7 @@ type Upstreams struct {
 
 func (x *Upstreams) Reset() {
 	*x = Upstreams{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1567,7 @@ func (x *Upstreams) String() string {
 func (*Upstreams) ProtoMessage() {}
 
 func (x *Upstreams) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[12]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1580,7 @@ func (x *Upstreams) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstreams.ProtoReflect.Descriptor instead.
 func (*Upstreams) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Upstreams) GetExecutionId() uint64 {
@@ -1519,7 +1621,7 @@ type UpstreamExecution struct {
 
 func (x *UpstreamExecution) Reset() {
 	*x = UpstreamExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1633,7 @@ func (x *UpstreamExecution) String() string {
 func (*UpstreamExecution) ProtoMessage() {}
 
 func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[13]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1646,7 @@ func (x *UpstreamExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamExecution.ProtoReflect.Descriptor instead.
 func (*UpstreamExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UpstreamExecution) GetNode() string {
@@ -1606,7 +1708,7 @@ type JobKind struct {
 
 func (x *JobKind) Reset() {
 	*x = JobKind{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1720,7 @@ func (x *JobKind) String() string {
 func (*JobKind) ProtoMessage() {}
 
 func (x *JobKind) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[14]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1733,7 @@ func (x *JobKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobKind.ProtoReflect.Descriptor instead.
 func (*JobKind) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JobKind) GetNamespace() string {
@@ -1694,7 +1796,7 @@ type LeasedExecutions struct {
 
 func (x *LeasedExecutions) Reset() {
 	*x = LeasedExecutions{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1706,7 +1808,7 @@ func (x *LeasedExecutions) String() string {
 func (*LeasedExecutions) ProtoMessage() {}
 
 func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[15]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1719,7 +1821,7 @@ func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasedExecutions.ProtoReflect.Descriptor instead.
 func (*LeasedExecutions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeasedExecutions) GetToken() uint64 {
@@ -1749,7 +1851,7 @@ type Started struct {
 
 func (x *Started) Reset() {
 	*x = Started{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1863,7 @@ func (x *Started) String() string {
 func (*Started) ProtoMessage() {}
 
 func (x *Started) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1876,7 @@ func (x *Started) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Started.ProtoReflect.Descriptor instead.
 func (*Started) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Started) GetLeases() []*LeasedExecutions {
@@ -1808,7 +1910,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1922,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1935,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -1868,7 +1970,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +1982,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +1995,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Renewed) GetSequence() uint64 {
@@ -1918,7 +2020,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2032,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2045,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Ack) GetSequence() uint64 {
@@ -1985,7 +2087,7 @@ type Completed struct {
 
 func (x *Completed) Reset() {
 	*x = Completed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2099,7 @@ func (x *Completed) String() string {
 func (*Completed) ProtoMessage() {}
 
 func (x *Completed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2112,7 @@ func (x *Completed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completed.ProtoReflect.Descriptor instead.
 func (*Completed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Completed) GetToken() uint64 {
@@ -2070,7 +2172,7 @@ type Fail struct {
 
 func (x *Fail) Reset() {
 	*x = Fail{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2184,7 @@ func (x *Fail) String() string {
 func (*Fail) ProtoMessage() {}
 
 func (x *Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2197,7 @@ func (x *Fail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fail.ProtoReflect.Descriptor instead.
 func (*Fail) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Fail) GetSequence() uint64 {
@@ -2153,7 +2255,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2165,7 +2267,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2178,7 +2280,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Failure) GetToken() uint64 {
@@ -2268,7 +2370,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2382,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2395,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Note) GetToken() uint64 {
@@ -2341,7 +2443,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2455,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2468,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -2416,7 +2518,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2530,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2543,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -2490,7 +2592,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +2604,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +2617,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -2565,7 +2667,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2679,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2692,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -2616,7 +2718,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2628,7 +2730,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +2743,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -2664,7 +2766,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2778,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2791,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -2707,7 +2809,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2821,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2834,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 type SessionLost struct {
@@ -2744,7 +2846,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +2858,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +2871,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -2826,7 +2928,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xb7\x02\n" +
+	"intervalMs\"\xec\x02\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -2837,7 +2939,11 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x0esends_receipts\x18\x06 \x01(\bR\rsendsReceipts\x12%\n" +
 	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\x124\n" +
 	"\x16accepts_large_payloads\x18\b \x01(\bR\x14acceptsLargePayloads\x12%\n" +
-	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\"\xa8\x02\n" +
+	"\x0euses_fragments\x18\t \x01(\bR\rusesFragments\x123\n" +
+	"\tslot_pool\x18\x14 \x01(\v2\x16.raftsched.v1.SlotPoolR\bslotPool\"<\n" +
+	"\bSlotPool\x12\x1a\n" +
+	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
+	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12$\n" +
@@ -2847,11 +2953,16 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x12%\n" +
 	"\x0euses_exchanges\x18\a \x01(\bR\rusesExchanges\x12%\n" +
-	"\x0euses_fragments\x18\b \x01(\bR\rusesFragments\"V\n" +
+	"\x0euses_fragments\x18\b \x01(\bR\rusesFragments\"\xbf\x01\n" +
 	"\x06Credit\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1a\n" +
 	"\bwithdraw\x18\x02 \x01(\bR\bwithdraw\x12\x1a\n" +
-	"\bprefetch\x18\x03 \x01(\rR\bprefetch\"\xeb\x06\n" +
+	"\bprefetch\x18\x03 \x01(\rR\bprefetch\x12\x19\n" +
+	"\x05slots\x18\x04 \x01(\rH\x00R\x05slots\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
+	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
+	"\x06_slots\"\x88\a\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -2872,7 +2983,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\atenants\x18\x0e \x03(\tR\atenants\x12!\n" +
 	"\fhas_journals\x18\x0f \x01(\bR\vhasJournals\x12U\n" +
 	"\x0fjournal_entries\x18\x10 \x03(\v2,.raftsched.v1.LeaseBatch.JournalEntriesEntryR\x0ejournalEntries\x120\n" +
-	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x1aY\n" +
+	"\x14allows_large_results\x18\x11 \x01(\bR\x12allowsLargeResults\x12\x1b\n" +
+	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
@@ -3018,7 +3130,7 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(CancelReason)(0),         // 1: raftsched.v1.CancelReason
@@ -3029,87 +3141,89 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*WorkerExchange)(nil),    // 6: raftsched.v1.WorkerExchange
 	(*NodeExchange)(nil),      // 7: raftsched.v1.NodeExchange
 	(*Hello)(nil),             // 8: raftsched.v1.Hello
-	(*Welcome)(nil),           // 9: raftsched.v1.Welcome
-	(*Credit)(nil),            // 10: raftsched.v1.Credit
-	(*LeaseBatch)(nil),        // 11: raftsched.v1.LeaseBatch
-	(*TraceContext)(nil),      // 12: raftsched.v1.TraceContext
-	(*Receipt)(nil),           // 13: raftsched.v1.Receipt
-	(*Upstreams)(nil),         // 14: raftsched.v1.Upstreams
-	(*UpstreamExecution)(nil), // 15: raftsched.v1.UpstreamExecution
-	(*JobKind)(nil),           // 16: raftsched.v1.JobKind
-	(*LeasedExecutions)(nil),  // 17: raftsched.v1.LeasedExecutions
-	(*Started)(nil),           // 18: raftsched.v1.Started
-	(*Heartbeat)(nil),         // 19: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 20: raftsched.v1.Renewed
-	(*Ack)(nil),               // 21: raftsched.v1.Ack
-	(*Completed)(nil),         // 22: raftsched.v1.Completed
-	(*Fail)(nil),              // 23: raftsched.v1.Fail
-	(*Failure)(nil),           // 24: raftsched.v1.Failure
-	(*Note)(nil),              // 25: raftsched.v1.Note
-	(*ProgressReport)(nil),    // 26: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 27: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 28: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 29: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 30: raftsched.v1.Release
-	(*Goodbye)(nil),           // 31: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 32: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 33: raftsched.v1.SessionLost
-	nil,                       // 34: raftsched.v1.LeaseBatch.ProgressEntry
-	nil,                       // 35: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 36: raftsched.v1.ResultEncoding
+	(*SlotPool)(nil),          // 9: raftsched.v1.SlotPool
+	(*Welcome)(nil),           // 10: raftsched.v1.Welcome
+	(*Credit)(nil),            // 11: raftsched.v1.Credit
+	(*LeaseBatch)(nil),        // 12: raftsched.v1.LeaseBatch
+	(*TraceContext)(nil),      // 13: raftsched.v1.TraceContext
+	(*Receipt)(nil),           // 14: raftsched.v1.Receipt
+	(*Upstreams)(nil),         // 15: raftsched.v1.Upstreams
+	(*UpstreamExecution)(nil), // 16: raftsched.v1.UpstreamExecution
+	(*JobKind)(nil),           // 17: raftsched.v1.JobKind
+	(*LeasedExecutions)(nil),  // 18: raftsched.v1.LeasedExecutions
+	(*Started)(nil),           // 19: raftsched.v1.Started
+	(*Heartbeat)(nil),         // 20: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 21: raftsched.v1.Renewed
+	(*Ack)(nil),               // 22: raftsched.v1.Ack
+	(*Completed)(nil),         // 23: raftsched.v1.Completed
+	(*Fail)(nil),              // 24: raftsched.v1.Fail
+	(*Failure)(nil),           // 25: raftsched.v1.Failure
+	(*Note)(nil),              // 26: raftsched.v1.Note
+	(*ProgressReport)(nil),    // 27: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 28: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 29: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 30: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 31: raftsched.v1.Release
+	(*Goodbye)(nil),           // 32: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 33: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 34: raftsched.v1.SessionLost
+	nil,                       // 35: raftsched.v1.LeaseBatch.ProgressEntry
+	nil,                       // 36: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 37: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	8,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
-	10, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
-	18, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	19, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	21, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	23, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	29, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	30, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	31, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
-	13, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
+	11, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
+	19, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
+	20, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	22, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	24, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	30, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	31, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	32, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	14, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
 	6,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
 	4,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
 	5,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	9,  // 13: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
-	11, // 14: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	27, // 15: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	20, // 16: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	28, // 17: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	32, // 18: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	33, // 19: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	10, // 13: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
+	12, // 14: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
+	28, // 15: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	21, // 16: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	29, // 17: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	33, // 18: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	34, // 19: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
 	7,  // 20: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
 	4,  // 21: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
 	5,  // 22: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
 	2,  // 23: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
 	3,  // 24: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
-	16, // 25: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
-	14, // 26: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
-	12, // 27: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	34, // 28: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	35, // 29: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
-	15, // 30: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	15, // 31: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 32: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	17, // 33: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	22, // 34: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	25, // 35: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	36, // 36: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	24, // 37: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	25, // 38: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	26, // 39: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	17, // 40: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 41: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	17, // 42: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	26, // 43: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 44: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 45: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	45, // [45:46] is the sub-list for method output_type
-	44, // [44:45] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	9,  // 25: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
+	17, // 26: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
+	15, // 27: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
+	13, // 28: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
+	35, // 29: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	36, // 30: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	16, // 31: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	16, // 32: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 33: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	18, // 34: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	23, // 35: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	26, // 36: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	37, // 37: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	25, // 38: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	26, // 39: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	27, // 40: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	18, // 41: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 42: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	18, // 43: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	27, // 44: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 45: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 46: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	46, // [46:47] is the sub-list for method output_type
+	45, // [45:46] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -3145,13 +3259,14 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_Fragment)(nil),
 		(*ServerMessage_FragmentReceipt)(nil),
 	}
+	file_raftsched_v1_worker_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -9,7 +9,7 @@ It runs on the core thread.
 from collections import deque
 from typing import NamedTuple
 
-from raftsched.dispatch.lease_planner import PAYLOAD_BYTES_LIMIT
+from raftsched.dispatch.stream_groups import PAYLOAD_BYTES_LIMIT
 
 # A worker without receipts may also have kept gRPC's limit of 4 MiB for a message. The rest is for ids and settings.
 UNPACED_BYTES_LIMIT = 3 << 20
@@ -78,12 +78,16 @@ class LeasePace:
         free_bytes = self.free_bytes
         return free_bytes and max(1, int(_FILL_FRACTION * free_bytes / self._bytes_per_execution)), free_bytes
 
-    def sent(self, token: int, executions: int, size_bytes: int, now_s: float) -> bool:
-        """Counts a batch as sent, and returns whether to request a receipt for it."""
+    def sent(self, token: int, executions: int, size_bytes: int, now_s: float, *, probes: bool = False) -> bool:
+        """Counts a batch as sent, and returns whether to request a receipt for it.
+
+        With `probes`, even a small batch gets one, unless another receipt is outstanding.
+        """
         self._bytes_per_execution = size_bytes / executions
         self._sent_bytes += size_bytes
         covered_bytes = self._awaited[-1].sent_bytes if self._awaited else self._received_bytes
-        if not self._has_receipts or self._sent_bytes - covered_bytes < RECEIPT_EVERY_BYTES:
+        is_due = self._sent_bytes - covered_bytes >= RECEIPT_EVERY_BYTES or (probes and not self._awaited)
+        if not (self._has_receipts and is_due):
             return False
         self._awaited.append(_Awaited(token, now_s, self._sent_bytes, self._received_bytes))
         return True

@@ -2,36 +2,37 @@
 
 A worker grants its stream *credit*: the number of executions that it is willing to receive. Streams with the same
 queues and handlers form a group, and one LeaseMany serves many streams of a group. The state machine then chooses the
-executions.
+executions. While there are more free slots than executions, placement.py decides which workers get them.
 """
 
 import math
 import sys
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
+from itertools import filterfalse
 from operator import attrgetter
 
 from raftsched.dispatch import ejected_streams
 from raftsched.dispatch.fire_loop import READY_ENOUGH
+from raftsched.dispatch.placement import Division, Placement, Work
 from raftsched.dispatch.ports import Clock, MachineViews, Proposal, Submit
+from raftsched.dispatch.stream_groups import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT, Group, Stream
 from raftsched.internal.v1 import command_pb2, report_pb2
+from raftsched.internal.v1.command_pb2 import POOLING_ANY, POOLING_POOLED, POOLING_UNPOOLED, Pooling
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_SLOTS_MAX, SMALL_PAYLOAD_MAX_BYTES
-from raftsched.state.commands.lease import MAX_EXECUTIONS
 from raftsched.state.results import Done, Leased, LeasedMany, Result
 from raftsched.store import keys
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.jobs import profile_rows
 from raftsched.store.queues.outlier_rows import Pool
+from raftsched.v1.worker_pb2 import SlotPool
 
-# The most executions, commands and streams of a group that one round leases for. They bound the round's duration.
-LEASE_LIMIT = MAX_EXECUTIONS
+# The most commands and streams of a group that one round leases for. They bound the round's duration.
 COMMANDS_AT_ONCE = 32
 STREAMS_AT_ONCE = 1_000
-# The most payload bytes that one command leases, since a lease reaches its worker as a single message.
-PAYLOAD_BYTES_LIMIT = 16 << 20
 # While the node sends this much in fragments, the groups that receive any of it get no further leases.
 MAX_SENDING_BYTES = 64 << 20
 # A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
@@ -52,75 +53,6 @@ REVIEW_EVERY_S = 1.0
 _REMEMBERED_TOKENS = 10_000
 
 
-@dataclass(slots=True, eq=False)
-class Stream:
-    session: int
-    queues: tuple[str, ...]
-    uses_exchanges: bool
-    # Delivers a lease. It is None once the stream has closed.
-    on_leased: Callable[[Leased], None] | None
-    # The handlers from the worker's Hello, until the replicated state is known to have them, and whether the
-    # NameHandlers command that registers them is in flight.
-    unnamed: frozenset[str]
-    is_naming: bool = False
-    # Whether the Hello accepts large payloads, until NameHandlers has registered that.
-    takes_large: bool = False
-    # Whether its latest lease had a large payload. It then gets no prefetch, so its slots bound the worker's memory.
-    had_large: bool = False
-    # None while its handlers are being registered, and after it has closed.
-    group: "Group | None" = None
-    # Running totals from the start of the stream: the executions that the worker accepts, and those that it has got.
-    credit_total: int = 0
-    granted: int = 0
-    # How much of the unused credit is for executions that would have to wait for a slot.
-    prefetch: int = 0
-    # The most unused credit that the stream has ever had, which estimates its worker's capacity.
-    capacity: int = 0
-    # The most free slots that the worker has offered at once, and whether it has ever asked for more than its slots.
-    most_free: int = 0
-    has_prefetched: bool = False
-    # The worker's slots, as far as this stream's credit has shown them.
-    slots: int = 0
-    # While its worker is ejected: a group of its own, which paces its leases apart from those of `group`.
-    apart: "Group | None" = None
-    # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
-    size_limit: int = LEASE_LIMIT
-    bytes_limit: int = PAYLOAD_BYTES_LIMIT
-
-    @property
-    def limit(self) -> int:
-        return self.free_slots if self.had_large else min(self.credit_total - self.granted, self.size_limit)
-
-    @property
-    def free_slots(self) -> int:
-        return max(0, min(self.credit_total - self.granted - self.prefetch, self.size_limit))
-
-
-@dataclass(slots=True, eq=False)
-class Group:
-    """This node's streams with the same queues and handlers. `streams` counts them."""
-
-    queues: tuple[str, ...]
-    handlers: HandlerSet
-    streams: int = 0
-    # The streams that can take a lease, each with the time since which it could, longest first.
-    available: dict[Stream, float] = field(default_factory=dict)
-    # The position in `queues` at which the next lease begins. A backlog in a fixed first queue would starve the others.
-    first_queue: int = 0
-    # The number of jobs for this group that are being created, and are due at once; see `expect`.
-    expected: int = 0
-    # The most executions that its next lease is likely to get; see _GUESS_GROWTH.
-    guess: int = sys.maxsize
-    # When the group last got executions, and when it last got none.
-    served_s: float = -math.inf
-    emptied_s: float = -math.inf
-
-    def next_queues(self) -> tuple[str, ...]:
-        """Returns the queues in the order for the next lease, and rotates that order."""
-        first, self.first_queue = self.first_queue, (self.first_queue + 1) % len(self.queues)
-        return self.queues[first:] + self.queues[:first]
-
-
 @dataclass(slots=True)
 class _Room:
     """How many more executions fit into the planned round: in all, and for streams without exchanges."""
@@ -138,19 +70,27 @@ class LeasePlanner:
     """
 
     _streams_at_once = STREAMS_AT_ONCE
-    _registers_large = True
+    _registers_large = _registers_pools = True
 
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
         self._streams: dict[int, Stream] = {}
-        # The groups of each queue, by their queues and handlers. No group is empty.
-        self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet], Group]] = {}
+        self._newest_by_session: dict[int, Stream] = {}
+        self._placement = Placement(machine, self._newest_by_session, clock.monotonic())
+        # The streams whose workers owe a response to a lease, each with its deadline, in the order of their leases.
+        self._unconfirmed: OrderedDict[Stream, float] = OrderedDict()
+        # The streams that the current plan must skip, because it leases for their `pooled` or their `whole`.
+        self._skipped: set[Stream] = set()
+        # The groups of each queue, by their queues, handlers and pooling. No group is empty.
+        self._groups: dict[str, dict[tuple[tuple[str, ...], HandlerSet, Pooling], Group]] = {}
         # The groups that may have both a ready execution and an available stream, as an ordered set.
         self._awake: dict[Group, None] = {}
         # The open streams whose `slots` the replicated state may lack, as an ordered set.
         self._resized: dict[Stream, None] = {}
+        # A failed SetSlots is not repeated before this time.
+        self._resize_from_s = -math.inf
         # The groups that the latest plan with leases has asked for.
         self._asked: list[Group] = []
         # The number of due jobs that are being created; see `expect`.
@@ -203,12 +143,20 @@ class LeasePlanner:
         *,
         uses_exchanges: bool = True,
         takes_large: bool = False,
+        pool: tuple[SlotPool, Callable[[Leased], None]] | None = None,
     ) -> None:
-        """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
+        """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello.
+
+        `pool` is the Hello's slot pool, with the function that delivers its leases.
+        """
         stream = Stream(
             session, tuple(dict.fromkeys(queues)), uses_exchanges, on_leased, handlers, takes_large=takes_large
         )
-        self._streams[stream_id] = stream
+        if pool:
+            stream.unnamed_pool, on_pooled = pool
+            stream.pooled = Stream(session, stream.queues, uses_exchanges, on_pooled, frozenset(), whole=stream)
+        self._streams[stream_id] = self._newest_by_session[session] = stream
+        self._placement.note_present(session)
         self._place(stream)
 
     def close(self, stream_id: int) -> None:
@@ -218,23 +166,72 @@ class LeasePlanner:
             stream.on_leased = None
             self._sending_bytes.pop(stream, None)
             self._resized.pop(stream, None)
+            self._unconfirmed.pop(stream, None)
             self._leave_group(stream)
+            if pool := stream.pooled:
+                self._leave_group(pool)
+                pool.on_leased = stream.pooled = None
+            if self._newest_by_session.get(stream.session) is stream:
+                del self._newest_by_session[stream.session]
+                self._placement.note_absent(stream.session, self._clock.monotonic())
 
-    def credit(self, stream_id: int, total: int, prefetch: int = 0, *, withdraw: bool = False) -> None:
-        """Applies a Credit message (worker.proto). A lease that is in flight is delivered even after a withdrawal."""
+    def credit(
+        self,
+        stream_id: int,
+        total: int,
+        prefetch: int = 0,
+        *,
+        withdraw: bool = False,
+        slots: int | None = None,
+        pool: tuple[int, int] = (0, 0),
+    ) -> None:
+        """Applies a Credit message (worker.proto). A lease that is in flight is delivered even after a withdrawal.
+
+        `pool` has its `pool_total` and `pool_prefetch`.
+        """
         if stream := self._streams.get(stream_id):
             stream.credit_total = min(stream.credit_total, total) if withdraw else max(stream.credit_total, total)
             stream.prefetch = prefetch
             stream.has_prefetched |= prefetch > 0
             if not withdraw:
                 stream.most_free = max(stream.most_free, total - stream.granted - prefetch)
-            # Workers without exchanges do not say what is prefetch, but begin without any.
-            if stream.most_free > stream.slots and (stream.uses_exchanges or not stream.granted):
-                stream.slots = min(stream.most_free, SESSION_SLOTS_MAX)
-                self._resized[stream] = None
+            self._note_slots(stream, slots)
+            unused = stream.credit_total - stream.granted
+            stream.is_home = unused > 1 or slots == unused == 1 or (stream.is_home and not withdraw)
+            if stream.pooled:
+                stream.pooled.credit_total, stream.pooled.prefetch = pool
             grown = max(0, min(stream.credit_total - stream.granted, MAX_FREE_CREDIT) - stream.capacity)
             stream.capacity += grown
             self.capacity += grown
+            self._update_availability(stream)
+
+    def _note_slots(self, stream: Stream, stated: int | None) -> None:
+        # Workers without exchanges do not say what is prefetch, but begin without any.
+        if stated is None and (stream.states_slots or (stream.granted and not stream.uses_exchanges)):
+            return
+        slots = min(stream.most_free if stated is None else stated, SESSION_SLOTS_MAX)
+        if slots != stream.slots or (
+            stated is not None and slots != self._machine.occupancy.slots.get(stream.session, 0)
+        ):
+            stream.slots, stream.states_slots = slots, stated is not None
+            self._resized[stream] = None
+
+    def await_response(self, stream_id: int, within_s: float) -> None:
+        """Stops leasing for a stream unless `note_response` is called in time, and then until it is called."""
+        if stream := self._streams.get(stream_id):
+            self._unconfirmed.setdefault(stream, self._clock.monotonic() + within_s)
+
+    def note_response(self, stream_id: int) -> None:
+        if stream := self._streams.get(stream_id):
+            self._unconfirmed.pop(stream, None)
+            if stream.is_silent:
+                stream.is_silent = False
+                self._update_availability(stream)
+
+    def _find_silent(self, now_s: float) -> None:
+        while self._unconfirmed and next(iter(self._unconfirmed.values())) <= now_s:
+            stream, _ = self._unconfirmed.popitem(last=False)
+            stream.is_silent = True
             self._update_availability(stream)
 
     def limit_size(self, stream_id: int, executions: int, size_bytes: int) -> None:
@@ -284,6 +281,7 @@ class LeasePlanner:
             if able := [one for one in groups if one.available and one.handlers.takes(handler, namespace)]:
                 group = min(able, key=attrgetter("served_s"))
                 group.expected += count
+                group.expected_names.add((queue, handler))
                 self._awake[group] = None
 
     def has_backlog(self) -> bool:
@@ -292,17 +290,18 @@ class LeasePlanner:
 
     def plan_slots(self) -> list[Proposal]:
         """Returns the command that records changed numbers of slots, if there are any. It precedes the leases."""
-        if not self._resized or self._is_stopped:
+        if not self._resized or self._is_stopped or self._clock.monotonic() < self._resize_from_s:
             return []
         streams, self._resized = self._resized, {}
 
         def on_result(result: Result) -> None:
             if not isinstance(result, Done):
+                self._resize_from_s = self._clock.monotonic() + REFILL_WAIT_S
                 self._resized |= {one: None for one in streams if one.on_leased is not None}
 
         command = command_pb2.Command()
         for one in streams:
-            command.set_slots.sessions.add(session=one.session, slots=one.slots, is_lower_bound=True)
+            command.set_slots.sessions.add(session=one.session, slots=one.slots, is_lower_bound=not one.states_slots)
         return [Proposal(command, len(streams), on_result)]
 
     def plan(self, unpaced_limit: int = LEASE_LIMIT) -> list[Proposal]:
@@ -312,6 +311,9 @@ class LeasePlanner:
             return []
         self.awaited_since_s = self.paced_since_s = now_s = self._clock.monotonic()
         self._review(now_s)
+        self._find_silent(now_s)
+        self._placement.planned.clear()
+        self._skipped.clear()
         proposals: list[Proposal] = []
         asked: list[Group] = []
         # By queue: the executions that this plan is likely to get. Other groups do not ask for the same ones.
@@ -328,21 +330,29 @@ class LeasePlanner:
                 continue
             by_queue = {queue: self._leasable(group, queue, claimed.get(queue, 0), now_s) for queue in group.queues}
             coming, group.expected = group.expected, 0
+            names, group.expected_names = group.expected_names, set()
             if not (wanted := min(sum(by_queue.values()) + coming, group.guess)):
+                self._end_wait_if_done(group)
                 continue
             if room.total <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
                 room.is_full = True
                 break
             # Unless there is plenty, no group prefetches what another could start at once.
             has_rival = any(other is not group for queue in group.queues for other in with_free_slots.get(queue, ()))
-            if shares := self._choose(group, wanted, room, now_s, may_prefetch=wanted > LEASE_LIMIT or not has_rival):
+            division = self._divide(group, self._work(group, by_queue, wanted, coming, names), now_s)
+            group.has_rivals = division.has_rivals
+            may_prefetch = wanted > LEASE_LIMIT or not (has_rival or division.has_rivals)
+            if shares := self._choose(group, division, wanted, room, may_prefetch=may_prefetch):
                 likely = min(wanted, sum(shares.values()))
                 self._note_waits(group, [*shares])
-                proposals += self._commands(group, shares, likely)
+                proposals += self._commands(group, shares, likely, division)
                 asked.append(group)
                 room.total -= likely
                 retries += is_retry
                 claimed.update({queue: claimed.get(queue, 0) + min(likely, n) for queue, n in by_queue.items()})
+            elif division.has_rivals:
+                group.yielded_s = now_s
+                self.due_s = min(self.due_s, now_s + EMPTY_WAIT_S)
         if self._machine.ejections:
             self._plan_ejected(groups, proposals, claimed, now_s)
         self._likely, self._granted = LEASE_LIMIT - room.total, 0
@@ -361,25 +371,67 @@ class LeasePlanner:
         """Adds the leases of ejected workers: probes before the planned leases, and all others after them."""
         machine, coming, self._coming = self._machine, self._coming, set()
         most = len(proposals) + COMMANDS_AT_ONCE
-        for stream in [one for group in groups for one in group.available if one.session in machine.ejections]:
+        ejected = {one: group for group in groups for one in group.available if one.session in machine.ejections}
+        for stream in sorted(ejected, key=lambda one: one.apart.served_s if one.apart else -math.inf):
             if len(proposals) == most:
                 return
-            group = stream.apart = stream.apart or Group(stream.queues, machine.handlers_of(stream.session))
+            if stream in self._skipped:
+                continue
+            joined = ejected[stream]
+            group = stream.apart = stream.apart or Group(stream.queues, joined.handlers)
             is_due = partial(self._is_due, group, now_s=now_s)
-            if pool := ejected_streams.due_probe(machine, stream.session, coming, is_due):
+            if pool := ejected_streams.due_probe(machine, stream.session, joined.handlers, coming, is_due):
                 queues, limit = [pool.queue], 1
             elif (
-                wanted := ejected_streams.leftover(machine, stream.session, stream.queues, claimed, is_due)
-            ) and is_due(0):
+                not joined.has_rivals
+                and (wanted := ejected_streams.leftover(machine, stream.session, joined, claimed, is_due))
+                and is_due(0)
+            ):
                 queues, limit = [*group.next_queues()], min(wanted, stream.limit)
                 claimed.update({queue: claimed.get(queue, 0) + limit for queue in queues})
             else:
                 continue
-            many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
-            probe = pool.handler if pool else ""
-            many.shares.add(session=stream.session, limit=limit, bytes_limit=stream.bytes_limit, probe=probe)
+            many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT, pooling=joined.pooling)
+            self._add_share(many, stream, limit).probe = pool.handler if pool else ""
             deliver = partial(self._deliver, group, [stream], limit)
             proposals.insert(0 if pool else most, Proposal(command_pb2.Command(lease_many=many), limit, deliver))
+
+    def _work(
+        self, group: Group, by_queue: Mapping[str, int], wanted: int, coming: int, names: set[tuple[str, str]]
+    ) -> Work:
+        queues = [*{queue for queue, count in by_queue.items() if count} | {queue for queue, _ in names}]
+        likely = most = wanted
+        if group.admitted:
+            # A refill, or the round's own results, may free more of a limit than is leasable now.
+            ready = sum(self._machine.ready_by_queue.get(queue, 0) for queue in group.queues)
+            most = max(wanted, min(ready + coming, _GUESS_GROWTH * group.admitted))
+            likely = min(wanted, group.admitted + coming)
+        return Work(queues, {handler for _, handler in names}, likely, most)
+
+    def _divide(self, group: Group, work: Work, now_s: float) -> Division:
+        if group.waiting_since_s == math.inf:
+            group.waiting_since_s, group.waiting_since_index = now_s, self._machine.applied_index
+            group.leases_in_wait = 0
+        return self._placement.divide(group, self._admitted(group, now_s), work, now_s)
+
+    def _end_wait_if_done(self, group: Group) -> None:
+        """Ends the group's wait, unless executions are leasable or a rate limit has refilled."""
+        machine = self._machine
+        for queue in filter(machine.ready_by_queue.get, group.queues):
+            if machine.leasable(queue, group.handlers):
+                return
+            refill_ms = machine.refill_ms(queue, group.handlers)
+            if refill_ms is not None and refill_ms <= max(self._clock.wall_ms(), machine.now_ms):
+                return
+        group.waiting_since_s, group.has_rivals = math.inf, False
+
+    def _has_throttled(self, group: Group) -> bool:
+        """Whether one of the group's queues has ready executions for its handlers, but none that is leasable."""
+        machine, handlers = self._machine, group.handlers
+        return any(
+            not machine.leasable(queue, handlers) and any(map(handlers.__contains__, machine.ready_handlers(queue)))
+            for queue in filter(machine.ready_by_queue.get, group.queues)
+        )
 
     def _note_waits(self, group: Group, streams: Sequence[Stream]) -> None:
         self.awaited_since_s = min(self.awaited_since_s, max(group.available[streams[0]], self._full_since_s))
@@ -391,6 +443,8 @@ class LeasePlanner:
             self._awake.update(dict.fromkeys(self._groups.get(queue, {}).values()))
         ready = self._machine.ready_by_queue
         awake = [one for one in self._awake if one.available and (one.expected or any(map(ready.get, one.queues)))]
+        for group in self._awake.keys() - awake if len(awake) < len(self._awake) else ():
+            self._end_wait_if_done(group)
         self._awake = dict.fromkeys(awake)
         if self._sending_bytes and sum(self._sending_bytes.values()) >= MAX_SENDING_BYTES:
             receiving = {stream.group for stream in self._sending_bytes}
@@ -422,19 +476,25 @@ class LeasePlanner:
         """Whether to ask for executions that are leasable from this time on (0: now, None: unknown). Lowers `due_s`."""
         if refill_ms is None:
             return False
-        due_s = group.emptied_s + (REFILL_WAIT_S if refill_ms else EMPTY_WAIT_S)
+        due_s = max(group.emptied_s + (REFILL_WAIT_S if refill_ms else EMPTY_WAIT_S), group.yielded_s + EMPTY_WAIT_S)
         if refill_ms:
             due_s = max(due_s, now_s + (refill_ms - max(self._clock.wall_ms(), self._machine.now_ms)) / 1000)
         if due_s > now_s:
             self.due_s = min(self.due_s, due_s)
         return due_s <= now_s
 
-    def _choose(self, group: Group, wanted: int, room: _Room, now_s: float, *, may_prefetch: bool) -> dict[Stream, int]:
-        """Returns the limits of the streams that have waited longest, until their free slots suffice for `wanted`."""
+    def _choose(
+        self, group: Group, division: Division, wanted: int, room: _Room, *, may_prefetch: bool
+    ) -> dict[Stream, int]:
+        """Returns the streams' limits, as far as the round has room.
+
+        Unless the work was divided, it takes those that have waited longest, until their free slots cover `wanted`.
+        """
         chosen: dict[Stream, int] = {}
         free_slots = total = 0
-        for stream in self._admitted(group, now_s):
-            if not (limit := stream.limit if may_prefetch else stream.free_slots):
+        counts = division.counts
+        for stream in self._admitted(group, self._clock.monotonic()) if counts is None else counts:
+            if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
             if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > room.total):
                 room.is_full |= total < wanted
@@ -447,7 +507,7 @@ class LeasePlanner:
             chosen[stream] = limit
             total += limit
             free_slots += self._covered_by(stream, limit)
-            if free_slots >= wanted:
+            if free_slots >= wanted and not counts:
                 break
         return chosen
 
@@ -462,32 +522,54 @@ class LeasePlanner:
 
     def _admitted(self, group: Group, now_s: float) -> Iterator[Stream]:
         """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""
+        available = filterfalse(self._skipped.__contains__, self._in_pools(group))
         if not self._machine.has_suspects():
-            yield from self._in_pools(group)
+            yield from available
             return
-        for stream in self._in_pools(group):
+        for stream in available:
             times_ms = (self._machine.leasable_from_ms(stream.session, queue) for queue in group.queues)
             if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
                 yield stream
 
-    def _commands(self, group: Group, shares: Mapping[Stream, int], likely: int) -> Iterator[Proposal]:
-        many = command_pb2.LeaseMany(queues=group.next_queues(), payload_bytes_limit=PAYLOAD_BYTES_LIMIT)
+    def _commands(
+        self, group: Group, shares: Mapping[Stream, int], likely: int, division: Division
+    ) -> Iterator[Proposal]:
+        many = command_pb2.LeaseMany(
+            queues=group.next_queues(),
+            payload_bytes_limit=PAYLOAD_BYTES_LIMIT,
+            pooling=group.pooling,
+            moves_retries=True,
+            leaves_retries=division.has_rivals and division.counts is not None,
+        )
+        if division.runner_up:
+            shares = {**shares, division.runner_up: 0}
         for one, limit in shares.items():
-            prefetch = limit - one.free_slots
-            many.shares.add(session=one.session, limit=limit, prefetch=prefetch, bytes_limit=one.bytes_limit)
+            self._add_share(many, one, limit)
         yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
+
+    def _add_share(self, many: command_pb2.LeaseMany, stream: Stream, limit: int) -> command_pb2.LeaseShare:
+        self._placement.planned[stream.session] = limit
+        if sibling := stream.pooled or stream.whole:
+            self._skipped.add(sibling)
+        spare, bytes_limit = stream.free_slots - limit, (stream.whole or stream).bytes_limit
+        return many.shares.add(
+            session=stream.session, limit=limit, prefetch=max(0, -spare), spare=max(0, spare), bytes_limit=bytes_limit
+        )
 
     def _deliver(self, group: Group, streams: Sequence[Stream], likely: int, result: Result) -> None:
         if leases := leases_in(result):
             group.served_s = self._clock.monotonic()
+            group.leases_in_wait += 1
         else:
             group.emptied_s = self._clock.monotonic()
         self._granted += (granted := sum(len(leased.executions) for leased in leases.values()))
         basis = granted if granted < likely else max(granted, group.guess)
         group.guess = max(_LEAST_GUESS, min(_GUESS_GROWTH * basis, sys.maxsize))
+        group.admitted = max(granted, 1) if self._has_throttled(group) else 0
+        self._end_wait_if_done(group)
         undelivered = []
         for position, stream in enumerate(streams):
-            leased = leases.get(position)
+            leased, whole = leases.get(position), stream.whole or stream
             if stream.on_leased is None:
                 undelivered += [leased] if leased else []
                 continue
@@ -496,11 +578,13 @@ class LeasePlanner:
                 group.available.pop(stream, None)
             if leased:
                 stream.granted += len(leased.executions)
-                stream.had_large = has_large_payload(leased)
+                if whole is not stream:
+                    whole.granted += len(leased.executions)
+                whole.had_large = has_large_payload(leased)
                 self._note_lease(leased)
                 stream.on_leased(leased)
-            self._place(stream)
-            self._update_availability(stream)
+            self._place(whole)
+            self._update_availability(whole)
         self.release(undelivered)
 
     def _note_lease(self, leased: Leased) -> None:
@@ -522,9 +606,12 @@ class LeasePlanner:
 
     def _update_availability(self, stream: Stream) -> None:
         """Call it after each change to the stream's credit, limits or group."""
+        if stream.pooled:
+            self._update_availability(stream.pooled)
         if (group := stream.group) is None:
             return
-        if stream.limit > 0 and stream not in self._sending_bytes:
+        whole = stream.whole or stream
+        if stream.limit > 0 and not whole.is_silent and whole not in self._sending_bytes:
             group.available.setdefault(stream, self._clock.monotonic())
             self._awake[group] = None
         else:
@@ -533,6 +620,7 @@ class LeasePlanner:
     def _review(self, now_s: float) -> None:
         if now_s - self._reviewed_s >= REVIEW_EVERY_S:
             self._reviewed_s = now_s
+            self._placement.review()
             for stream in self._streams.values():
                 self._place(stream)
 
@@ -541,20 +629,24 @@ class LeasePlanner:
         handlers = self._machine.handlers_of(stream.session)
         lacks_names = stream.unnamed and (handlers.all_but or not handlers.has_all(stream.unnamed))
         lacks_flag = stream.takes_large and not handlers.takes_large and self._registers_large
-        if lacks_names or lacks_flag:
+        if lacks_names or lacks_flag or (stream.unnamed_pool and self._registers_pools):
             self._leave_group(stream)
             self._name_handlers(stream)
             return
         stream.unnamed = frozenset()
-        self._join_group(stream, handlers)
+        if stream.pooled is None or stream.unnamed_pool:
+            self._join_group(stream, handlers)
+            return
+        for part, pooling in ((stream, POOLING_UNPOOLED), (stream.pooled, POOLING_POOLED)):
+            self._join_group(part, self._machine.occupancy.narrow(stream.session, handlers, pooling), pooling)
 
-    def _join_group(self, stream: Stream, handlers: HandlerSet) -> None:
+    def _join_group(self, stream: Stream, handlers: HandlerSet, pooling: "Pooling" = POOLING_ANY) -> None:
         if stream.group is not None and stream.group.handlers == handlers:
             return
         self._leave_group(stream)
-        group = Group(stream.queues, handlers)
+        group = Group(stream.queues, handlers, pooling)
         for queue in stream.queues:
-            group = self._groups.setdefault(queue, {}).setdefault((stream.queues, handlers), group)
+            group = self._groups.setdefault(queue, {}).setdefault((stream.queues, handlers, pooling), group)
         group.streams += 1
         stream.group = group
         self._update_availability(stream)
@@ -566,17 +658,18 @@ class LeasePlanner:
         group.available.pop(stream, None)
         group.streams -= 1
         for queue in () if group.streams else group.queues:
-            del self._groups[queue][group.queues, group.handlers]
+            del self._groups[queue][group.queues, group.handlers, group.pooling]
             if not self._groups[queue]:
                 del self._groups[queue]
 
     def _name_handlers(self, stream: Stream) -> None:
-        registers_large = self._registers_large
+        registers_large, registers_pools = self._registers_large, self._registers_pools
 
         def on_result(result: Result) -> None:
             if isinstance(result, Done):
                 # If the state still lacks them, the session has ended, and no repeat would change that.
                 stream.unnamed, stream.takes_large = frozenset(), stream.takes_large and not registers_large
+                stream.unnamed_pool = None if registers_pools else stream.unnamed_pool
             if stream.on_leased is not None:
                 self._place(stream)
             # Clearing the flag only now leaves a failed command to the next review, instead of a tight loop.
@@ -584,7 +677,9 @@ class LeasePlanner:
 
         if not stream.is_naming:
             stream.is_naming = True
-            named = command_pb2.NameHandlers(session=stream.session, handlers=sorted(stream.unnamed))
+            named = command_pb2.NameHandlers(
+                session=stream.session, handlers=sorted(stream.unnamed), slot_pool=stream.unnamed_pool
+            )
             named.accepts_large_payloads = stream.takes_large
             self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
 

@@ -10,7 +10,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
+from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.store.queues.outlier_rows import Ejection, Pool
+from raftsched.store.rows import SessionRow
 
 OnResult = Callable[[Result], None]
 
@@ -36,6 +38,8 @@ class MachineViews(Protocol):
     total_ready: int
     shard_owners: tuple[int, ...]
     ejections: Mapping[int, Mapping[Pool, Ejection]]
+    sessions: Mapping[int, SessionRow]
+    occupancy: Occupancy
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
@@ -64,11 +68,17 @@ class MachineViews(Protocol):
 
     def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]: ...
 
+    def sessions_with(self, queue: str, handlers: HandlerSet) -> Collection[int]: ...
+
+    def ready_handlers(self, queue: str) -> Collection[str]: ...
+
     def handlers_of(self, session: int) -> HandlerSet: ...
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int: ...
 
     def has_leases_of(self, command: command_pb2.Command) -> bool: ...
+
+    def has_limits(self) -> bool: ...
 
     def has_suspects(self) -> bool: ...
 

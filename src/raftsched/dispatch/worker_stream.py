@@ -64,6 +64,10 @@ RELEASE_DROPPED_AFTER_S = 5.0
 REMEMBERED_TOKENS = 256
 # The timeout of a worker's command, and that of an Ack which came in fragments and would be costly to send again.
 _TIMEOUT_S, _UPLOADED_TIMEOUT_S = 5.0, 60.0
+# How much later than the protocol says a worker's response to a lease may come, before it gets no further leases.
+RESPONSE_SLACK_S = 0.5
+# A worker without exchanges is asked for a receipt if its stream has been quiet for this long.
+_QUIET_S = 0.1
 
 P = ParamSpec("P")
 
@@ -127,7 +131,7 @@ class WorkerStream:
     """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
 
     The caller also writes each `next_message` to the worker, and then calls `written`. All fields belong to the event
-    loop, except `_pace` and `_known_settings`.
+    loop, except `_pace`, `_heard_s` and `_known_settings`.
 
     Invariant: `_idle` is set while `_in_flight` is 0, and `_may_read` while it is below MAX_IN_FLIGHT.
     """
@@ -168,6 +172,8 @@ class WorkerStream:
         self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
         # Limits the bytes in flight to the worker. `hello` replaces it.
         self._pace = LeasePace(0, has_receipts=False)
+        # When the core thread last got a message of this stream.
+        self._heard_s = 0.0
         # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
         # exchanges.
         self._known_settings: dict[bytes, int] | None = None
@@ -262,6 +268,7 @@ class WorkerStream:
             self._core.rounds.planner.open,
             uses_exchanges=hello.uses_exchanges,
             takes_large=hello.accepts_large_payloads,
+            pool=(hello.slot_pool, partial(self._on_leased, is_pooled=True)) if hello.HasField("slot_pool") else None,
         )
         self._core.post(partial(add, self._id, session, queues, self._on_leased, handlers))
         self._core.post(self._limit_size)
@@ -372,10 +379,13 @@ class WorkerStream:
                     await self._may_read.wait()
                 self._handle_part(part)
         finally:
-            self._post(is_heartbeat=len(parts) == 1 and parts[0].HasField("heartbeat"))
+            self._post(is_message=True, is_heartbeat=len(parts) == 1 and parts[0].HasField("heartbeat"))
 
-    def _post(self, *, is_heartbeat: bool = False) -> None:
+    def _post(self, *, is_message: bool = False, is_heartbeat: bool = False) -> None:
         def run() -> None:
+            if is_message:
+                self._heard_s = self._now_s()
+                self._core.rounds.planner.note_response(self._id)
             for call in calls:
                 call()
 
@@ -516,6 +526,8 @@ class WorkerStream:
         if credit.withdraw:
             if self._deferred_credit is not None:
                 self._deferred_credit.total = min(self._deferred_credit.total, credit.total)
+                self._deferred_credit.pool_total = credit.pool_total
+                self._deferred_credit.ClearField("slots")
         elif self.send_queue.qsize() > MAX_UNREAD:
             # The worker gets no further leases until it has read some of its messages.
             self._deferred_credit = credit
@@ -523,7 +535,10 @@ class WorkerStream:
         else:
             self._deferred_credit = None
         change = self._core.rounds.planner.credit
-        self._for_core.append(partial(change, self._id, credit.total, credit.prefetch, withdraw=credit.withdraw))
+        slots, pool = credit.slots if credit.HasField("slots") else None, (credit.pool_total, credit.pool_prefetch)
+        self._for_core.append(
+            partial(change, self._id, credit.total, credit.prefetch, withdraw=credit.withdraw, slots=slots, pool=pool)
+        )
 
     def _submit_results(
         self,
@@ -647,13 +662,20 @@ class WorkerStream:
             | more,
         )
 
-    def _on_leased(self, leased: Leased) -> None:
+    def _on_leased(self, leased: Leased, *, is_pooled: bool = False) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
         message = lease_message(leased, self._known_settings)
         batch = message.lease_batch
         batch.allows_large_results = self._reports.allows_large_results
-        size_bytes = batch.ByteSize()
-        batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), size_bytes, self._now_s())
+        batch.is_pooled = is_pooled
+        size_bytes, now_s = batch.ByteSize(), self._now_s()
+        # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.
+        # Other workers may report through any node.
+        probes = not self.uses_exchanges and now_s - self._heard_s >= _QUIET_S
+        batch.wants_receipt = self._pace.sent(leased.token, len(leased.executions), size_bytes, now_s, probes=probes)
+        if self.uses_exchanges or batch.wants_receipt:
+            due_ms = self._settings.started_after_ms + 2 * self._core.rounds.load.interval_ms
+            self._core.rounds.planner.await_response(self._id, due_ms / 1000 + RESPONSE_SLACK_S)
         if is_fragmented := size_bytes > SMALL_PAYLOAD_MAX_BYTES and self._uses_fragments and has_large_payload(leased):
             self._core.rounds.planner.note_sending(self._id, size_bytes)
         self._limit_size()

@@ -171,8 +171,19 @@ def check_hello(hello: worker_pb2.Hello) -> None:
             )
         for number, handler in enumerate(hello.handlers):
             check_handler(handler, f"hello.handlers[{number}]")
+        if hello.HasField("slot_pool"):
+            _check_slot_pool(hello.slot_pool)
     except InvalidField as error:
         raise ProtocolViolation(error.message, field=error.field) from None
+
+
+def _check_slot_pool(pool: worker_pb2.SlotPool) -> None:
+    if not 1 <= pool.slots <= limits.SESSION_SLOTS_MAX:
+        raise InvalidField(f"must be 1–{limits.SESSION_SLOTS_MAX:,}", field="hello.slot_pool.slots")
+    if not 1 <= len(pool.handlers) <= limits.SESSION_HANDLERS_MAX:
+        raise InvalidField(f"must have 1–{limits.SESSION_HANDLERS_MAX:,} names", field="hello.slot_pool.handlers")
+    for number, handler in enumerate(pool.handlers):
+        check_handler(handler, f"hello.slot_pool.handlers[{number}]")
 
 
 def timestamp_ms(timestamp: Timestamp, field: str) -> int:

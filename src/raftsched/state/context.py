@@ -78,7 +78,7 @@ class ApplyContext:
         # The open worker sessions, by id.
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
-        self.occupancy = Occupancy(self.writer)
+        self.occupancy = Occupancy(self.writer, self.catalog)
         self.limits = Limits(self.writer, self.catalog)
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)

@@ -60,6 +60,7 @@ from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
+from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.store import keys, rows
 from raftsched.store.due import reading
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
@@ -111,6 +112,8 @@ class Machine:
     sessions: Mapping[int, rows.SessionRow]
     # The ejected workers, by session and pool. Only the core thread may read it.
     ejections: Mapping[int, Mapping[Pool, Ejection]]
+    # The slots and leases of the open sessions. Other threads may look up a session, but must not iterate.
+    occupancy: Occupancy
     # The running totals of jobs, executions, dead letters and so on.
     counters: meta_rows.StateRow
     # The index of the last entry that changed the cluster's members, and its serialized Membership; (0, b"") if the
@@ -158,7 +161,7 @@ class Machine:
         self.shard_owners = context.shard_owners
         self.queues, self.total_ready = context.queues, context.queues.total_ready
         self.alerts, self.catalog = context.alerts, context.catalog
-        self.sessions = context.sessions
+        self.sessions, self.occupancy = context.sessions, context.occupancy
         self.ejections = context.outliers.ejections.by_session
         self.membership = context.membership
         if self.access_watchers and self.access is not context.access:
@@ -421,6 +424,10 @@ class Machine:
         """Returns the distinct sets of handlers that open sessions offer for a queue. Thread-safe."""
         return self._context.worker_groups.serving(queue)
 
+    def sessions_with(self, queue: str, handlers: HandlerSet) -> Collection[int]:
+        """Returns the sessions that serve a queue with exactly these handlers."""
+        return self._context.worker_groups.members(queue, handlers)
+
     def handlers_of(self, session: int) -> HandlerSet:
         """Returns the handlers whose executions the session may lease. Thread-safe."""
         return self._context.worker_groups.handlers_of(session)
@@ -436,6 +443,10 @@ class Machine:
     def leased_under(self, slot: int) -> int:
         """Counts the leased executions that use up a limit's concurrency. `slot` identifies the limit. Thread-safe."""
         return self._context.limits.leased(slot)
+
+    def has_limits(self) -> bool:
+        """Whether any queue, tenant or handler has a limit."""
+        return bool(self._context.limits.slots)
 
     def has_suspects(self) -> bool:
         """Whether any suspect (an execution that may crash its worker) is ready or leased.

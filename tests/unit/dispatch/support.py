@@ -35,6 +35,13 @@ class Session:
 
 
 @dataclass
+class Slots:
+    slots: dict[int, int] = field(default_factory=dict)
+    leased: dict[int, int] = field(default_factory=dict)
+    pools: dict[int, object] = field(default_factory=dict)
+
+
+@dataclass
 class Views:
     """The state as the background loops see it."""
 
@@ -64,6 +71,15 @@ class Views:
 
     def worker_groups_of(self, _queue: str) -> Sequence[HandlerSet]:
         return (ANY_HANDLER,)
+
+    sessions: dict[int, Session] = field(default_factory=dict)
+    occupancy: Slots = field(default_factory=Slots)
+
+    def sessions_with(self, _queue: str, _handlers: HandlerSet) -> Sequence[int]:
+        return ()
+
+    def ready_handlers(self, _queue: str) -> Sequence[str]:
+        return ("h",)
 
     def handlers_of(self, _session: int) -> HandlerSet:
         return ANY_HANDLER

@@ -8,12 +8,12 @@ from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import (
     COMMANDS_AT_ONCE,
     EMPTY_WAIT_S,
-    LEASE_LIMIT,
     MAX_FREE_CREDIT,
     REFILL_WAIT_S,
     STREAMS_AT_ONCE,
     LeasePlanner,
 )
+from raftsched.dispatch.stream_groups import LEASE_LIMIT
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Leased, LeasedMany, Rejected
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
@@ -269,7 +269,8 @@ def test_entries_steps_and_workers_that_leave_cost_the_same_however_many_others_
         for ready in (0, 1):
             setup.views.ready_by_queue["default"] = ready
             setup.poll()
-        assert setup.limits() == [1]
+        # The second share would take a retry that has failed on the first.
+        assert setup.limits() == [1, 0]
         setup.planner.close(2)
         looked.append(CountedName.count)
     assert looked[0] == looked[1]
@@ -301,15 +302,16 @@ def fleet(ready: int, credits_and_prefetches: list[tuple[int, int]]) -> Setup:
     return setup
 
 
-def test_one_command_asks_for_streams_until_their_free_slots_suffice() -> None:
+def test_at_level_5_one_command_asks_for_streams_until_their_free_slots_suffice() -> None:
     setup = fleet(12, [(30, 30), (10, 2), (8, 0), (9, 0)])
+    plan_for_level(setup.planner, 5)
     setup.poll()
     (command,) = setup.submitted.commands
     assert [(one.limit, one.prefetch) for one in command.lease_many.shares] == [(30, 30), (10, 2), (8, 0)]
 
 
 @pytest.mark.parametrize(
-    ("level", "credit", "served"), [(5, 1, STREAMS_AT_ONCE), (5, 30, LEASE_LIMIT // 30), (4, 30, COMMANDS_AT_ONCE)]
+    ("level", "credit", "served"), [(6, 1, STREAMS_AT_ONCE), (6, 30, LEASE_LIMIT // 30), (4, 30, COMMANDS_AT_ONCE)]
 )
 def test_a_round_is_bounded_and_those_left_out_come_next(level: int, credit: int, served: int) -> None:
     setup = fleet(100_000, [(credit, 0)] * (served + 5))

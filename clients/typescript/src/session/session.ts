@@ -322,7 +322,7 @@ export class Session {
         ackBuffer.addUnsent(home);
       }
       // Credit is withdrawn before leases are released, or they would come back to this worker.
-      stream.addCredit(credit);
+      stream.addCredit(credit, this.#drain.signal.aborted ? 0 : Math.min(this.#settings.concurrency, 2 ** 31));
       for (const release of releases) stream.add(release);
     }
   }

@@ -149,11 +149,12 @@ export class Stream {
     return total !== this.credit.total || (this.usesExchanges && slots > this.credit.slots);
   }
 
-  addCredit(credit: Credit): void {
+  /** Sends the credit if it has changed, along with the worker's number of slots (rule W53). */
+  addCredit(credit: Credit, slots: number): void {
     if (!this.changesCredit(credit)) return;
     const withdraw = credit.total < this.credit.total;
     const prefetch = this.usesExchanges ? credit.total - credit.slots : 0;
-    this.add({ case: "credit", value: { total: BigInt(this.#received + credit.total), withdraw, prefetch } });
+    this.add({ case: "credit", value: { total: BigInt(this.#received + credit.total), withdraw, prefetch, slots } });
     this.credit = credit;
   }
 

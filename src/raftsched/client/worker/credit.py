@@ -29,6 +29,8 @@ _BURST_OVER_S = 2.0
 # How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, but it covers all
 # handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
+# The most slots that a worker states.
+MAX_SLOTS = 1_000_000
 
 
 class CreditPolicy:
@@ -134,24 +136,34 @@ class StreamCredit:
     received: int = 0
     # The latest `Credit.prefetch`.
     prefetch: int = 0
+    # The same three for the slot pool. Here a lease that was in flight can raise `pool_received` above `pool_granted`.
+    pool_granted: int = 0
+    pool_received: int = 0
+    pool_prefetch: int = 0
+    # The worker's slots, as last stated on this stream.
+    slots: int = 0
 
     @property
     def outstanding(self) -> int:
         return self.granted - self.received
 
-    def receive(self, count: int) -> None:
+    def receive(self, count: int, *, is_pooled: bool = False) -> None:
         """Counts executions that have arrived.
 
         They may exceed the credit if it was withdrawn while they were in flight.
         """
         self.received += count
+        self.pool_received += count * is_pooled
         self.granted = max(self.granted, self.received)
 
-    def change(self, outstanding: int, *, prefetch: int = 0) -> worker_pb2.WorkerMessage:
+    def change(self, outstanding: int, *, prefetch: int = 0, slots: int | None = None) -> worker_pb2.WorkerMessage:
         """Raises or lowers the outstanding credit, and returns the message that the caller must send."""
         message = worker_pb2.WorkerMessage()
         credit = message.credit
         credit.withdraw = outstanding < self.outstanding
         credit.total = self.granted = self.received + outstanding
         credit.prefetch = self.prefetch = prefetch
+        credit.pool_total, credit.pool_prefetch = self.pool_granted, self.pool_prefetch
+        if slots is not None:
+            credit.slots, self.slots = min(slots, MAX_SLOTS), slots
         return message

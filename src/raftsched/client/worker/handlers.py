@@ -94,6 +94,10 @@ class HandlerRegistry:
         return any(handler.mode is Mode.PROCESS for handler in self._handlers.values())
 
     @property
+    def process_names(self) -> list[str]:
+        return [name for name in self.names if self._handlers[name].mode is Mode.PROCESS]
+
+    @property
     def any_keeps_success_output(self) -> bool:
         return any(handler.keep_success_output for handler in self._handlers.values())
 
@@ -167,7 +171,7 @@ class HandlerRegistry:
     def check_system(self) -> None:
         """Raises InvalidField if this system cannot run every handler. Their tasks can still be sent from it."""
         if system.IS_WINDOWS and self.any_in_process:
-            names = ", ".join(name for name in self.names if self._handlers[name].mode is Mode.PROCESS)
+            names = ", ".join(self.process_names)
             raise InvalidField(f"handlers with process=True ({names}) {system.NEEDS_POSIX}", field="process")
 
     def set_fallback(self, function: Callable[..., Any], *, strict: bool = False) -> None:

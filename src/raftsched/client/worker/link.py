@@ -25,7 +25,7 @@ from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
 from raftsched.client.worker.ack_buffer import ResultCounts, Route
-from raftsched.client.worker.credit import CreditPolicy
+from raftsched.client.worker.credit import MAX_SLOTS, CreditPolicy
 from raftsched.client.worker.exchanges import FULL_EXCHANGE
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
@@ -112,11 +112,14 @@ class Link:
         # The worker replaces this tuple, from any thread, when a task that is defined late adds a queue.
         self.queues = tuple(queues)
         self._handlers = handlers
-        # The number of handlers and the queues when `_announce_new_handlers` last ran, and when either last changed.
-        self._announced = (len(handlers), self.queues)
+        # Whether the processes are a slot pool with its own credit (rule W54). It is never cleared.
+        self._has_slot_pool = processes < self._slots and handlers.any_in_process
+        # What `_announce_new_handlers` last saw of the Hello's contents, and when that last changed.
+        self._announced = (len(handlers), self.queues, self._has_slot_pool)
         self._handlers_changed_s = 0.0
         self._processes = processes
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
+        self._process_policy = CreditPolicy(concurrency=processes, limit=prefetch_limit)
         self._stalls = StallWatch(
             self.pool,
             slots=self._slots,
@@ -169,6 +172,7 @@ class Link:
             self._release_prefetched()
         else:
             self._withdraw_surplus_credit()
+        self._state_slots()
         self.queues = tuple(queues)
         self._announce_new_handlers()
         self._plan_exchange()
@@ -245,6 +249,7 @@ class Link:
     # The StreamOwner interface, called by the streams.
 
     def hello(self) -> worker_pb2.Hello:
+        pool = worker_pb2.SlotPool(handlers=self._handlers.process_names, slots=min(self._processes, MAX_SLOTS))
         return worker_pb2.Hello(
             worker=self._name,
             session=self.session.id if self.session else 0,
@@ -255,6 +260,7 @@ class Link:
             uses_exchanges=True,
             accepts_large_payloads=True,
             uses_fragments=True,
+            slot_pool=pool if self._has_slot_pool else None,
         )
 
     def welcomed(self, stream: NodeStream, welcome: worker_pb2.Welcome, hello_s: float) -> None:
@@ -305,11 +311,13 @@ class Link:
             self._missed_heartbeats = 0
         if kind == "lease_batch":
             stream.note_response()
-            stream.credit.receive(len(message.lease_batch.execution_ids))
+            stream.credit.receive(len(message.lease_batch.execution_ids), is_pooled=message.lease_batch.is_pooled)
             if self._draining or not self._slots:
                 session.decline(message.lease_batch)
             elif (block := session.take(message.lease_batch, stream.settings)) is not None:
                 self._policy.leased(block.shortest_run_timeout_ms)
+                if message.lease_batch.is_pooled:
+                    self._process_policy.leased(block.shortest_run_timeout_ms)
                 self._stalls.start()
                 self._waits.start()
         elif kind == "confirm":
@@ -425,7 +433,7 @@ class Link:
         if former is not self._home:
             self._cancel_exchange_timer()
             if former is not None and former.usable and former.credit.outstanding:
-                former.send(former.credit.change(0))
+                self._send_credit(former, 0)
         self._plan_exchange()
 
     def _set_suspect(self, stream: NodeStream, *, is_suspect: bool) -> None:
@@ -499,11 +507,14 @@ class Link:
             return free
         if buffer.pending:
             return 0
+        if self._has_slot_pool and self._pool_credit(session, home)[0] != home.credit.pool_granted:
+            return max(free, 1)
         return free if free and taken < self._slots else len(self._lacking_credit(home, target))
 
     def _lacking_credit(self, home: NodeStream, target: int) -> list[NodeStream]:
         """Returns the other streams that should get a credit of 1, so that a lone job starts on its own node (W46)."""
-        if home.pace.interval_s:
+        # Only the home has credit for a slot pool, so pooled handlers could not use these slots.
+        if home.pace.interval_s or self._has_slot_pool:
             return []
         others = [one for one in self._streams if one is not home and one.usable and one.uses_exchanges]
         # One free slot is reserved for the home.
@@ -515,12 +526,30 @@ class Link:
         target, credit = self._target(session, home), home.credit
         lacking = self._lacking_credit(home, target)
         for stream in lacking:
-            stream.send(stream.credit.change(1))
+            self._send_credit(stream, 1)
         taken = self.pool.unfinished + self._outstanding() - credit.outstanding
         wanted = max(target - taken, credit.outstanding - len(lacking), 0)
         prefetch = max(0, min(wanted, taken + wanted - self._slots))
-        if wanted != credit.outstanding or prefetch < min(credit.prefetch, wanted):
-            home.send(credit.change(wanted, prefetch=prefetch))
+        pool = self._pool_credit(session, home) if self._has_slot_pool else (0, 0)
+        is_changed = wanted != credit.outstanding or pool != (credit.pool_granted, credit.pool_prefetch)
+        if is_changed or prefetch < min(credit.prefetch, wanted):
+            credit.pool_granted, credit.pool_prefetch = pool
+            self._send_credit(home, wanted, prefetch)
+
+    def _pool_credit(self, session: Session, home: NodeStream) -> tuple[int, int]:
+        """Returns the `pool_total` and `pool_prefetch` that the home should have."""
+        self._process_policy.observe(*self.pool.process_totals)
+        target = self._process_policy.target(interval_s=home.pace.interval_s, confirm_s=session.ack_buffer.confirm_s)
+        wanted = max(0, target - self.pool.unfinished_in_processes)
+        return home.credit.pool_received + wanted, min(wanted, target - self._processes)
+
+    def _send_credit(self, stream: NodeStream, outstanding: int, prefetch: int = 0) -> None:
+        stream.send(stream.credit.change(outstanding, prefetch=prefetch, slots=0 if self._draining else self._slots))
+
+    def _state_slots(self) -> None:
+        """Sends a changed number of slots, even if the credit stays the same."""
+        if (home := self._home) is not None and home.credit.slots != self._slots:
+            self._send_credit(home, home.credit.outstanding, min(home.credit.prefetch, home.credit.outstanding))
 
     def _target(self, session: Session, home: NodeStream) -> int:
         self._policy.observe(self.pool.finished, self.pool.occupied_s())
@@ -533,7 +562,7 @@ class Link:
         """Withdraws all unused credit from the nodes."""
         for stream in self._streams:
             if stream.usable and stream.credit.outstanding:
-                stream.send(stream.credit.change(0))
+                self._send_credit(stream, 0)
 
     def _withdraw_surplus_credit(self) -> None:
         """Lowers the unused credit to the target. The home's credit goes first."""
@@ -544,12 +573,14 @@ class Link:
             credit = stream.credit
             if stream.usable and (count := min(surplus, credit.outstanding)) > 0:
                 surplus -= count
-                stream.send(credit.change(credit.outstanding - count, prefetch=max(0, credit.prefetch - count)))
+                self._send_credit(stream, credit.outstanding - count, max(0, credit.prefetch - count))
 
     def _stop_prefetching(self) -> int:
         """Like `_release_prefetched`, and lets the target grow again from the number of slots."""
         self._policy.observe(self.pool.finished, self.pool.occupied_s())
         self._policy.reset()
+        self._process_policy.observe(*self.pool.process_totals)
+        self._process_policy.reset()
         return self._release_prefetched()
 
     def _release_prefetched(self) -> int:
@@ -565,7 +596,8 @@ class Link:
 
         A node learns a worker's handlers and queues only from the Hello at the start of a stream.
         """
-        if self._announced != (current := (len(self._handlers), self.queues)):
+        self._has_slot_pool |= self._processes < self._slots and bool(self._handlers.process_names)
+        if self._announced != (current := (len(self._handlers), self.queues, self._has_slot_pool)):
             self._announced, self._handlers_changed_s = current, time.monotonic()
             # Withdraw the credit before closing the streams, because a lease that is sent on a closing stream would
             # never arrive.

@@ -91,6 +91,8 @@ class HandlerProcesses:
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
+        # The running totals of ended attempts, and of the time for which they have occupied a process.
+        self.finished, self.occupied_s = 0, 0.0
 
     @cached_property
     def _drain_pipe(self) -> "tuple[system.PipeEnd, system.PipeEnd]":
@@ -106,6 +108,10 @@ class HandlerProcesses:
             self._drain_pipe[1].send_bytes(b"")
 
     @property
+    def running(self) -> int:
+        return len(self._busy)
+
+    @property
     def has_capacity(self) -> bool:
         """Whether another handler may start."""
         return len(self._busy) < self._limit
@@ -118,7 +124,7 @@ class HandlerProcesses:
         child = self._idle_child() or _Child(
             self._drain_pipe[0], measures_memory=bool(self._recycling.max_memory_bytes)
         )
-        self._busy[context] = child
+        self._busy[context], began_s = child, time.monotonic()
         try:
             outcome = await self._threads.run(child.call, function, context, hooks)
         except BaseException:
@@ -126,6 +132,8 @@ class HandlerProcesses:
             raise
         finally:
             del self._busy[context]
+            self.finished += 1
+            self.occupied_s += time.monotonic() - began_s
         if outcome is None:
             self._idle.insert(0 if child.is_starting else len(self._idle), child)
             raise ReportedFailure(_STARTING)

@@ -167,6 +167,17 @@ class RunnerPool:
         """The number of executions that found a free slot, but no free process."""
         return len(self._awaiting_process)
 
+    @property
+    def unfinished_in_processes(self) -> int:
+        """The number of executions that run in a process, or are known to wait for one."""
+        waiting = sum(len(block.unstarted()) for block in self._waiting if block.batch.is_pooled)
+        return self._processes.running + len(self._awaiting_process) + waiting
+
+    @property
+    def process_totals(self) -> tuple[int, float]:
+        """Like `finished` and `occupied_s`, for the handlers in processes."""
+        return self._processes.finished, self._processes.occupied_s
+
     def now_s(self) -> float:
         """Reads the monotonic clock by which run timeouts are measured. `raftsched.testing` overrides it."""
         return time.monotonic()

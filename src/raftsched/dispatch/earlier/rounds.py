@@ -3,9 +3,11 @@
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from raftsched.dispatch.lease_planner import COMMANDS_AT_ONCE, Group, LeasePlanner, Stream
+from raftsched.dispatch.lease_planner import COMMANDS_AT_ONCE, LeasePlanner
+from raftsched.dispatch.placement import Division, Work
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import TIMEOUT_S, Rounds
+from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 
@@ -38,7 +40,12 @@ class _RoundsOfLevel4(Rounds):
 
 
 class _PlannerOfLevel5(LeasePlanner):
-    """Records no slots."""
+    """Records no slots, and fills one stream after the other."""
+
+    _registers_pools = False
+
+    def _divide(self, _group: Group, _work: Work, _now_s: float) -> Division:
+        return Division(None)
 
     def plan_slots(self) -> list[Proposal]:
         return []
@@ -53,7 +60,9 @@ class _PlannerOfLevel4(_PlannerOfLevel5):
     def _covered_by(self, _stream: Stream, limit: int) -> int:
         return limit
 
-    def _commands(self, group: Group, shares: Mapping[Stream, int], _likely: int) -> Iterator[Proposal]:
+    def _commands(
+        self, group: Group, shares: Mapping[Stream, int], _likely: int, _division: Division
+    ) -> Iterator[Proposal]:
         queues = group.next_queues()
         for one, limit in shares.items():
             lease = command_pb2.Lease(

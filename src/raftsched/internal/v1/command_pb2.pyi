@@ -13,6 +13,12 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Pooling(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    POOLING_ANY: _ClassVar[Pooling]
+    POOLING_POOLED: _ClassVar[Pooling]
+    POOLING_UNPOOLED: _ClassVar[Pooling]
+
 class WorkflowAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     WORKFLOW_ACTION_UNSPECIFIED: _ClassVar[WorkflowAction]
@@ -22,6 +28,9 @@ class WorkflowAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     WORKFLOW_ACTION_DELETE: _ClassVar[WorkflowAction]
     WORKFLOW_ACTION_RETIRE: _ClassVar[WorkflowAction]
     WORKFLOW_ACTION_RELEASE: _ClassVar[WorkflowAction]
+POOLING_ANY: Pooling
+POOLING_POOLED: Pooling
+POOLING_UNPOOLED: Pooling
 WORKFLOW_ACTION_UNSPECIFIED: WorkflowAction
 WORKFLOW_ACTION_PAUSE: WorkflowAction
 WORKFLOW_ACTION_RESUME: WorkflowAction
@@ -774,14 +783,16 @@ class OpenSession(_message.Message):
     def __init__(self, worker: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., ttl_ms: _Optional[int] = ..., namespace: _Optional[str] = ...) -> None: ...
 
 class NameHandlers(_message.Message):
-    __slots__ = ("session", "handlers", "accepts_large_payloads")
+    __slots__ = ("session", "handlers", "accepts_large_payloads", "slot_pool")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     HANDLERS_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_LARGE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    SLOT_POOL_FIELD_NUMBER: _ClassVar[int]
     session: int
     handlers: _containers.RepeatedScalarFieldContainer[str]
     accepts_large_payloads: bool
-    def __init__(self, session: _Optional[int] = ..., handlers: _Optional[_Iterable[str]] = ..., accepts_large_payloads: bool = ...) -> None: ...
+    slot_pool: _worker_pb2.SlotPool
+    def __init__(self, session: _Optional[int] = ..., handlers: _Optional[_Iterable[str]] = ..., accepts_large_payloads: bool = ..., slot_pool: _Optional[_Union[_worker_pb2.SlotPool, _Mapping]] = ...) -> None: ...
 
 class RestrictSession(_message.Message):
     __slots__ = ("session", "namespace")
@@ -856,28 +867,36 @@ class Lease(_message.Message):
     def __init__(self, session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., payload_bytes_limit: _Optional[int] = ...) -> None: ...
 
 class LeaseMany(_message.Message):
-    __slots__ = ("queues", "shares", "payload_bytes_limit")
+    __slots__ = ("queues", "shares", "payload_bytes_limit", "pooling", "moves_retries", "leaves_retries")
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_BYTES_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    POOLING_FIELD_NUMBER: _ClassVar[int]
+    MOVES_RETRIES_FIELD_NUMBER: _ClassVar[int]
+    LEAVES_RETRIES_FIELD_NUMBER: _ClassVar[int]
     queues: _containers.RepeatedScalarFieldContainer[str]
     shares: _containers.RepeatedCompositeFieldContainer[LeaseShare]
     payload_bytes_limit: int
-    def __init__(self, queues: _Optional[_Iterable[str]] = ..., shares: _Optional[_Iterable[_Union[LeaseShare, _Mapping]]] = ..., payload_bytes_limit: _Optional[int] = ...) -> None: ...
+    pooling: Pooling
+    moves_retries: bool
+    leaves_retries: bool
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., shares: _Optional[_Iterable[_Union[LeaseShare, _Mapping]]] = ..., payload_bytes_limit: _Optional[int] = ..., pooling: _Optional[_Union[Pooling, str]] = ..., moves_retries: bool = ..., leaves_retries: bool = ...) -> None: ...
 
 class LeaseShare(_message.Message):
-    __slots__ = ("session", "limit", "prefetch", "bytes_limit", "probe")
+    __slots__ = ("session", "limit", "prefetch", "bytes_limit", "probe", "spare")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PREFETCH_FIELD_NUMBER: _ClassVar[int]
     BYTES_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PROBE_FIELD_NUMBER: _ClassVar[int]
+    SPARE_FIELD_NUMBER: _ClassVar[int]
     session: int
     limit: int
     prefetch: int
     bytes_limit: int
     probe: str
-    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ..., probe: _Optional[str] = ...) -> None: ...
+    spare: int
+    def __init__(self, session: _Optional[int] = ..., limit: _Optional[int] = ..., prefetch: _Optional[int] = ..., bytes_limit: _Optional[int] = ..., probe: _Optional[str] = ..., spare: _Optional[int] = ...) -> None: ...
 
 class LeasedBlock(_message.Message):
     __slots__ = ("token", "executions", "started_ms")

@@ -34,6 +34,7 @@ from raftsched.state.rules.stopping.cancellation import end_as_cancelled
 from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.allocation import allocate
 from raftsched.state.scheduler.ready import ReadyQueue
+from raftsched.state.scheduler.retry_placement import move_retries
 from raftsched.state.scheduler.selection import Selection
 from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints
@@ -96,6 +97,8 @@ class _Leasing:
         self._tokens = count(context.token)
         self._queues = asked_queues(context, command)
         self._payload_bytes_limit = command.payload_bytes_limit
+        self._pooling = command.pooling
+        self._moves_retries, self._leaves_retries = command.moves_retries, command.leaves_retries
         # How many more executions the command may lease.
         self._left = MAX_EXECUTIONS
         # While an ejected worker is served, these replace the command's queues and the session's handlers.
@@ -123,13 +126,13 @@ class _Leasing:
             sessions = {
                 at: one for at, one in sessions.items() if at not in self.served and not suspects.runs_alone(one)
             }
-        for _, alike in grouped([*map(context.worker_groups.handlers_of, sessions.values())], [*sessions]):
+        for _, alike in grouped([*map(self._handlers_of, sessions.values())], [*sessions]):
             self._serve(alike, context.ready, MAX_EXECUTIONS, budget)
 
     def _serve_ejected(self, at: int, session: int, budget: Budget) -> None:
         """Grants the probe that the share asks for if that is due, or else work of the worker's other pools."""
         context, probe = self._context, self._shares[at].probe
-        handlers, ejections = context.worker_groups.handlers_of(session), context.outliers.ejections.by_session[session]
+        handlers, ejections = self._handlers_of(session), context.outliers.ejections.by_session[session]
         ids = {context.catalog.queue_name(queue): queue for queue in self._queues}
         for pool in [Pool(queue, probe) for queue in ids] if not context.suspects.runs_alone(session) else ():
             if (
@@ -148,6 +151,10 @@ class _Leasing:
                 if at not in self.served:
                     self._serve([at], ready, max_size, budget)
         self._narrowed = None
+
+    def _handlers_of(self, session: int) -> HandlerSet:
+        handlers = self._context.worker_groups.handlers_of(session)
+        return self._context.occupancy.narrow(session, handlers, self._pooling) if self._pooling else handlers
 
     def _serve(self, positions: Sequence[int], ready: ReadyQueue, max_size: int, budget: Budget) -> None:
         """Makes one selection for shares whose sessions have the same handlers."""
@@ -176,7 +183,7 @@ class _Leasing:
     ) -> tuple[Selection, Measured, Ints] | None:
         """Takes up to `limit` executions from the ready queue, or fewer if they are too large, and allocates them."""
         context = self._context
-        queues, handlers = self._narrowed or (self._queues, context.worker_groups.handlers_of(shares[0].session))
+        queues, handlers = self._narrowed or (self._queues, self._handlers_of(shares[0].session))
 
         def allocated(ids: Ints) -> tuple[Measured, Ints]:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
@@ -189,6 +196,14 @@ class _Leasing:
                     return None
                 continue
             if len(owners) == len(measured.found):
+                owners, left = self._place_retries(shares, measured, owners)
+                if left:
+                    in_turn = _fetch(context, selection.ids_by_turn())
+                    limit = int(arrays.is_among(in_turn.ids, measured.found.ids[left]).argmax())
+                    ready.put_back(selection, in_turn["profile"])
+                    # The shorter selection is final, which bounds the command's work.
+                    self._leaves_retries = False
+                    continue
                 ready.take(selection)
                 return selection, measured, owners
             # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of
@@ -199,6 +214,20 @@ class _Leasing:
             limit = len(fitting) if len(fitting) < len(by_turn.found) else len(owners)
             ready.put_back(selection, by_turn.found["profile"])
         return None
+
+    def _place_retries(
+        self, shares: Sequence[command_pb2.LeaseShare], measured: Measured, owners: Ints
+    ) -> tuple[Ints, list[int]]:
+        """Returns the changed `owners`, and the positions of the retries that are left to other commands."""
+        found = measured.found
+        if not self._moves_retries or not np.count_nonzero(found["failures"]):
+            return owners, []
+        failed_on = np.where(found["failures"] > 0, found["session"], 0)
+        owners, stuck = move_retries(shares, owners, measured.sizes, failed_on)
+        if not (stuck and self._leaves_retries):
+            return owners, []
+        self._context.occupancy.left_retry_ms.update(dict.fromkeys(failed_on[stuck].tolist(), self._context.now_ms))
+        return owners, stuck
 
     def _grant(self, taken: ExecutionBatch, owners: Ints, progress: Mapping[int, ProgressRow]) -> None:
         """Leases each execution to the share at its position in `owners`."""
@@ -221,6 +250,8 @@ class _Leasing:
         context.executions.write(leased)
         by_block = taken.take(owners.argsort(kind="stable")) if len(blocks) > 1 else taken
         self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
+        for block in blocks if self._pooling == command_pb2.POOLING_POOLED else ():
+            context.occupancy.note_pooled(block.session, block.token, block.part.stop - block.part.start)
         self.served.update(served.tolist())
         self._left -= len(taken)
 

@@ -29,7 +29,7 @@ from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.meta import meta_keys
-from raftsched.store.queues.handler_rows import HandlersRow
+from raftsched.store.queues.handler_rows import HandlersRow, PoolRow
 from raftsched.store.records.expiry_rows import Check, Timing
 from raftsched.v1 import worker_pb2
 
@@ -114,8 +114,10 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     the result independent of their order. Raises InvalidField.
     """
     accepts_large = command.accepts_large_payloads and context.level >= levels.LARGE_VALUES
-    if not (command.handlers or accepts_large) or any(
-        not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
+    pool = _merged_pool(context, command) if command.HasField("slot_pool") else None
+    if not (command.handlers or accepts_large or pool) or any(
+        not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name
+        for name in (*command.handlers, *command.slot_pool.handlers)
     ):
         raise InvalidField(
             f"must have at least one name, each of 1–{limits.HANDLER_MAX_LENGTH} characters and without a NUL "
@@ -130,7 +132,19 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
         context.worker_groups.change(command.session, HandlersRow(handlers))
     if command.session in context.sessions and accepts_large:
         context.worker_groups.accept_large_payloads(command.session)
+    if command.session in context.sessions and pool:
+        context.occupancy.set_pool(command.session, pool)
     return Done()
+
+
+def _merged_pool(context: ApplyContext, command: command_pb2.NameHandlers) -> PoolRow:
+    before = context.occupancy.pools.get(command.session)
+    handlers = HandlerSet([*command.slot_pool.handlers, *(before.handlers.names if before else ())])
+    if not 1 <= len(handlers.names) <= limits.SESSION_HANDLERS_MAX:
+        raise InvalidField(f"must have 1–{limits.SESSION_HANDLERS_MAX:,} names", field="slot_pool.handlers")
+    if not 1 <= command.slot_pool.slots <= limits.SESSION_SLOTS_MAX:
+        raise InvalidField(f"must be 1–{limits.SESSION_SLOTS_MAX:,}", field="slot_pool.slots")
+    return PoolRow(handlers, command.slot_pool.slots)
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:
@@ -204,7 +218,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
         return
     outlier_detection.on_session_end(context, session)
     context.worker_groups.end(session)
-    context.occupancy.set_slots(session, 0)
+    context.occupancy.end(session)
     declare_tasks.withdraw(context, session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))

@@ -122,6 +122,8 @@ def commands_at(level: int) -> Commands:
 
 def _decode(level: int, data: bytes) -> Command:
     command = Command.FromString(data)
+    if level < levels.PLACEMENT:
+        _clear_placement(command)
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
         command.tick.grace_ms = 0
     if level < levels.JOURNALS and command.check_wait.other_signals:
@@ -158,6 +160,13 @@ def _decode(level: int, data: bytes) -> Command:
         ):
             _clear_later_fields(level, create)
     return command
+
+
+def _clear_placement(command: Command) -> None:
+    for field in ("pooling", "moves_retries", "leaves_retries") if command.HasField("lease_many") else ():
+        command.lease_many.ClearField(field)
+    if command.name_handlers.HasField("slot_pool"):
+        command.name_handlers.ClearField("slot_pool")
 
 
 def _clear_puts_and_reads(command: Command) -> None:

@@ -71,7 +71,7 @@ def _add_lease_block(context: ApplyContext, session: int, leased: ExecutionBatch
         key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, context.token)
         writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
     context.suspects.count_leased(session, leased.first("suspicion"), len(leased))
-    context.occupancy.count_leased(session, len(leased))
+    context.occupancy.add_leased(session, context.token, len(leased))
     context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
     context.limits.acquire_by_profile(columns, counts, now_ms)

@@ -28,3 +28,18 @@ class HandlersRow:
 
     def pack(self) -> bytes:
         return _HEAD.pack(self.until_ms) + "\0".join(sorted(self.handlers.names)).encode()
+
+
+@dataclass(frozen=True, slots=True)
+class PoolRow:
+    """A session's slot pool: the value of META_SESSION_POOL. It has the layout above, with `slots` for `until_ms`."""
+
+    handlers: HandlerSet
+    slots: int
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "PoolRow":
+        return cls(HandlerSet(value[_HEAD.size :].decode().split("\0")), *_HEAD.unpack_from(value))
+
+    def pack(self) -> bytes:
+        return _HEAD.pack(self.slots) + "\0".join(sorted(self.handlers.names)).encode()

@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.lease_planner import LEASE_LIMIT
+from raftsched.dispatch.stream_groups import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.machine import TOKEN_POSITION_BITS

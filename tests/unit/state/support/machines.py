@@ -1,6 +1,7 @@
 """Defines Node, a state machine that tests apply commands to directly, and checks the invariants of its store."""
 
 import struct
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
@@ -477,6 +478,9 @@ class Node:
                     timeouts.add((keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token))
         assert sorted(leased) == [number for number, row in executions.items() if row.status in (LEASED, RUNNING)]
         assert self.machine.counters.leased == len(leased)
+        occupancy = self.machine.occupancy
+        assert occupancy.leased == Counter(executions[one].session for one in leased)
+        assert {*occupancy.slots, *occupancy.pools, *occupancy.last_tokens} <= self.machine.sessions.keys()
         deadlines = {keys.unpack_deadline(key) for key, _ in self.table("deadlines")}
         watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
         for _, time_ms, session, token in timeouts - deadlines:

@@ -46,7 +46,7 @@ def add(context: ApplyContext, leased: ExecutionBatch, blocks: Sequence[NewLease
             key = keys.deadline(keys.RUN_TIMEOUT, now_ms + timeout_ms, session, token)
             writer.put(tables.deadlines, key, keys.pack_id(timeout_ms))
         context.suspects.count_leased(session, suspicion, size)
-        context.occupancy.count_leased(session, size)
+        context.occupancy.add_leased(session, token, size)
     context.state.leased += len(leased)
     context.queues.count_block(Flow.LEASED, columns.counts)
     context.limits.acquire(columns, now_ms)
@@ -98,7 +98,7 @@ def _remove_from(context: ApplyContext, lease_keys: Sequence[bytes], positions: 
     shortened = lease_rows.without(stored, positions, ended.ids, profiles)
     counts = np.bincount(positions, minlength=len(lease_keys)).tolist()
     for key, before, left, count in zip(lease_keys, stored, shortened, counts, strict=True):
-        context.occupancy.count_leased(keys.unpack_pair(key)[0], -count)
+        context.occupancy.remove_leased(*keys.unpack_pair(key), count)
         if left:
             writer.put(tables.leases, key, left)
             continue

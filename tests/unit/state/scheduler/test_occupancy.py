@@ -1,0 +1,50 @@
+"""The slots and slot pools of sessions are stored until the session ends."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1.command_pb2 import POOLING_POOLED, CloseSession, LeaseMany, NameHandlers, SetSlots
+from raftsched.model.errors import InvalidField
+from raftsched.v1.worker_pb2 import SlotPool
+from tests.unit.state.support.machines import QUEUE, Node
+
+POOL = SlotPool(handlers=["p"], slots=2)
+
+
+def test_a_lower_bound_only_raises_the_slots(node: Node) -> None:
+    session = node.open_session()
+    for slots, is_lower_bound, stored in ((98, True, 98), (1, True, 98), (4, False, 4), (0, False, None)):
+        node.do(SetSlots(sessions=[{"session": session, "slots": slots, "is_lower_bound": is_lower_bound}]))
+        assert node.machine.occupancy.slots.get(session) == stored
+
+
+def test_occupancy_survives_a_restart_but_not_the_session(node: Node) -> None:
+    session = node.open_session()
+    node.batch(SetSlots(sessions=[{"session": session, "slots": 9}]), NameHandlers(session=session, slot_pool=POOL))
+    node.create(2, handler="p")
+    node.create(3)
+    node.fire()
+    node.do(LeaseMany(queues=[QUEUE], shares=[{"session": session, "limit": 9}], pooling=POOLING_POOLED))
+    assert len(node.lease(session).executions) == 3
+    before = vars(node.machine.occupancy) | {"_writer": None}
+    node.machine.commit()
+    node.reopen()
+    assert vars(node.machine.occupancy) | {"_writer": None} == before
+    node.do(CloseSession(session=session))
+    assert not any((vars(node.machine.occupancy) | {"_writer": None}).values())
+    assert not [key for key, _ in node.table("meta") if key.startswith(b"session_")]
+
+
+@pytest.mark.parametrize(("pool", "field"), [(SlotPool(slots=1), "handlers"), (SlotPool(handlers=["p"]), "slots")])
+def test_an_empty_pool_is_refused(node: Node, pool: SlotPool, field: str) -> None:
+    error = node.refused(InvalidField, NameHandlers(session=node.open_session(), slot_pool=pool))
+    assert error.field == f"slot_pool.{field}"
+
+
+def test_level_5_ignores_a_pool(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=5)
+    with closing(node.machine):
+        node.do(NameHandlers(session=node.open_session(), handlers=["p"], slot_pool=POOL))
+        assert not node.machine.occupancy.pools
