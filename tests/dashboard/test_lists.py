@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Route, expect
 
-from tests.dashboard.shop import Shop
+from tests.dashboard.shop import Shop, from_now
 from tests.dashboard.visitor import Visitor
 
 pytestmark = pytest.mark.cluster
@@ -58,3 +58,24 @@ def test_cancel_on_a_running_job_offers_to_cancel_the_run(visitor: Visitor, shop
     visitor.check_accessibility()
     visitor.confirm(f"Cancel execution {run}")
     visitor.sees("Cancelled", within=visitor.heading)
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_a_page_has_fifty_rows_despite_short_responses(visitor: Visitor, shop: Shop, name: str) -> None:
+    def cut_short(route: Route) -> None:
+        """Ends each response after 20 rows, as a busy node does when the time for a page is up."""
+        route.continue_(url=re.sub(r"(?<=\blimit=)\d+", lambda limit: str(min(int(limit[0]), 20)), route.request.url))
+
+    jobs = [{"name": f"{name}-{number:02}", "handler": "idle", "run_at": from_now(days=9)} for number in range(51)]
+    shop.call("POST", "jobs:batch-create", jobs=jobs)
+    visitor.page.route("**/api/jobs?*", cut_short)
+    visitor.open(shop.url, f"jobs?q={name}")
+    visitor.sees(f"{name}-01")
+    assert visitor.row("").count() == 50
+    shop.job(f"{name}-new", run_at=from_now(days=9))
+    visitor.sees(f"{name}-new")
+    assert visitor.row("").count() == 50
+    visitor.main.get_by_role("link", name="Next page").click()
+    expect(visitor.row("")).to_have_text([re.compile(f"{name}-01"), re.compile(f"{name}-00")])
+    visitor.page.unroute_all(behavior="ignoreErrors")
+    shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"name_contains": name})

@@ -162,14 +162,23 @@ async function load(entry, { delayMs, minIndex, continues } = {}) {
   const { signal } = entry.loading;
   if (delayMs) await new Promise((resolve) => setTimeout(resolve, delayMs));
   const { url, all, pages: maxPages = MAX_PAGES } = entry.options;
+  // A busy node ends a page early. The next request asks only for the rest, so that the list keeps its `limit`.
+  /** @param {Page} found */
+  const limitAfter = (found) => {
+    const { limit } = entry.request;
+    return all || !limit ? limit : limit - (found.nodes ?? found.items ?? []).length;
+  };
+  // A list that was full when its refresh failed has no room to continue, so it starts over.
+  const kept = continues && entry.data && limitAfter(entry.data) !== 0 && entry.data;
   /** @type {Page} */
-  let data = (continues && entry.data) || {};
-  let pages = continues ? entry.pages : 0;
+  let data = kept || {};
+  let pages = kept ? entry.pages : 0;
   // A refresh covers as many pages as the user has asked for by continuing.
   const lastPage = Math.max(pages + maxPages, entry.pages);
   try {
     for (let isDone = false; !isDone; ) {
-      const request = { ...entry.request, cursor: data.next_cursor ?? entry.request.cursor, min_index: minIndex };
+      const cursor = data.next_cursor ?? entry.request.cursor;
+      const request = { ...entry.request, cursor, limit: limitAfter(data), min_index: minIndex };
       const page = /** @type {Page} */ (await call(entry.endpoint, request, { url, signal }));
       const list = page.nodes ? "nodes" : "items";
       const items = [...(data[list] ?? []), ...(page[list] ?? [])];
