@@ -895,7 +895,8 @@ func (x *GetDemandRequest) GetRead() *ReadOptions {
 
 type GetDemandResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of handler slots that the queues could keep busy: `running` plus `leasable`, up to `overload_cap`.
+	// The number of handler slots that the queues could keep busy: `running` plus `leasable`, or `recent` if that is
+	// more, up to `overload_cap`.
 	Demand uint32 `protobuf:"varint,1,opt,name=demand,proto3" json:"demand,omitempty"`
 	// Executions that are leased or running.
 	Running uint32 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
@@ -905,7 +906,10 @@ type GetDemandResponse struct {
 	Index    uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	// Set while a node is overloaded, and for 30 s afterwards: an estimate of the slots that the queues' workers have
 	// now, and at least 1. Since 0.5.0.
-	OverloadCap   *uint32 `protobuf:"varint,5,opt,name=overload_cap,json=overloadCap,proto3,oneof" json:"overload_cap,omitempty"`
+	OverloadCap *uint32 `protobuf:"varint,5,opt,name=overload_cap,json=overloadCap,proto3,oneof" json:"overload_cap,omitempty"`
+	// The mean number of slots that were busy in the last 5 to 15 minutes, rounded up to at least 1. A queue that is
+	// paused, or has been idle for 5 minutes, does not count, so this is 0 if all are. Since 0.6.0.
+	Recent        uint32 `protobuf:"varint,6,opt,name=recent,proto3" json:"recent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +975,13 @@ func (x *GetDemandResponse) GetIndex() uint64 {
 func (x *GetDemandResponse) GetOverloadCap() uint32 {
 	if x != nil && x.OverloadCap != nil {
 		return *x.OverloadCap
+	}
+	return 0
+}
+
+func (x *GetDemandResponse) GetRecent() uint32 {
+	if x != nil {
+		return x.Recent
 	}
 	return 0
 }
@@ -1405,13 +1416,14 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\"Y\n" +
 	"\x10GetDemandRequest\x12\x16\n" +
 	"\x06queues\x18\x01 \x03(\tR\x06queues\x12-\n" +
-	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xb0\x01\n" +
+	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xc8\x01\n" +
 	"\x11GetDemandResponse\x12\x16\n" +
 	"\x06demand\x18\x01 \x01(\rR\x06demand\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1a\n" +
 	"\bleasable\x18\x03 \x01(\rR\bleasable\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x12&\n" +
-	"\foverload_cap\x18\x05 \x01(\rH\x00R\voverloadCap\x88\x01\x01B\x0f\n" +
+	"\foverload_cap\x18\x05 \x01(\rH\x00R\voverloadCap\x88\x01\x01\x12\x16\n" +
+	"\x06recent\x18\x06 \x01(\rR\x06recentB\x0f\n" +
 	"\r_overload_cap\"n\n" +
 	"\x11PauseQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +

@@ -156,18 +156,20 @@ class GetDemandRequest(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[str]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetDemandResponse(_message.Message):
-    __slots__ = ("demand", "running", "leasable", "index", "overload_cap")
+    __slots__ = ("demand", "running", "leasable", "index", "overload_cap", "recent")
     DEMAND_FIELD_NUMBER: _ClassVar[int]
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     LEASABLE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     OVERLOAD_CAP_FIELD_NUMBER: _ClassVar[int]
+    RECENT_FIELD_NUMBER: _ClassVar[int]
     demand: int
     running: int
     leasable: int
     index: int
     overload_cap: int
-    def __init__(self, demand: _Optional[int] = ..., running: _Optional[int] = ..., leasable: _Optional[int] = ..., index: _Optional[int] = ..., overload_cap: _Optional[int] = ...) -> None: ...
+    recent: int
+    def __init__(self, demand: _Optional[int] = ..., running: _Optional[int] = ..., leasable: _Optional[int] = ..., index: _Optional[int] = ..., overload_cap: _Optional[int] = ..., recent: _Optional[int] = ...) -> None: ...
 
 class PauseQueueRequest(_message.Message):
     __slots__ = ("name", "note", "request_id")

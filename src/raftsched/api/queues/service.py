@@ -22,7 +22,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, QueueNotFound
 from raftsched.state.queries.backlogs import queue_figures, unfired_lanes
 from raftsched.state.queries.cluster import get_worker
-from raftsched.state.queries.demand import count_leasable
+from raftsched.state.queries.demand import count_leasable, recent_slots
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queues import count_retrying, count_scheduled, list_queues, queue_history
 from raftsched.state.scheduler.queue_meters import Flow
@@ -124,8 +124,13 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         def read_view(view: View) -> queue_pb2.GetDemandResponse:
             waiting = chain(ready, unfired_lanes(view, unpaused, now_ms))
             leasable = count_leasable(waiting, machine.queues.limits, now_ms)
+            recent = recent_slots(view, machine.queues, unpaused, now_ms)
             response = queue_pb2.GetDemandResponse(
-                demand=running + leasable, running=running, leasable=leasable, index=view.state().applied_index
+                demand=max(running + leasable, recent),
+                running=running,
+                leasable=leasable,
+                recent=recent,
+                index=view.state().applied_index,
             )
             if slots:
                 response.overload_cap = overload_cap(view, machine, request.queues, slots)

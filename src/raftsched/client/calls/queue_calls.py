@@ -45,6 +45,7 @@ class QueueCalls(ClientPart):
     async def demand(self, *queues: str, linearizable: bool = False) -> int:
         """Returns how many handler slots the queues could keep busy now. Paused and throttled work does not count.
 
+        Between two jobs, the result is the recent mean of busy slots, and at least 1. It is 0 after five idle minutes.
         While a node is overloaded, the result is capped at the slots that the queues' workers already have.
         """
         request = build(queue_pb2.GetDemandRequest, read=self._read(linearizable))

@@ -1,17 +1,27 @@
-"""Estimates how many executions of some queues could be leased now, if there were enough workers.
+"""Estimates the demand of queues: the executions that could be leased now, and the slots that were busy recently.
 
-Autoscalers need this figure instead of the backlog: more workers cannot run work that a pause or a limit blocks.
+Autoscalers need these figures instead of the backlog: more workers cannot run work that a pause or a limit blocks.
 """
 
+import math
 from collections import Counter
 from collections.abc import Iterable
+from functools import reduce
 
 from raftsched.state.scheduler.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.queue_meters import RATE_WINDOW_MS, Flow
+from raftsched.state.scheduler.queues import Queues
 from raftsched.store import keys
-from raftsched.store.queues import lane_keys
+from raftsched.store.environment import View
+from raftsched.store.queues import history_rows, lane_keys
+from raftsched.store.queues.history_rows import Figures
 
 # Counting stops here, so that a huge backlog with a lane for each job stays cheap to count.
 MAX_LEASABLE = 100_000
+# A queue has a demand for this long after its last work.
+IDLE_AFTER_MS = 300_000
+# Workers report the run times, so their sum can be anything.
+_MAX_RECENT = 1_000_000
 
 
 def count_leasable(waiting: Iterable[tuple[bytes, int]], limits: Limits, now_ms: int) -> int:
@@ -44,3 +54,36 @@ def _capacities(lane: bytes, limits: Limits, now_ms: int) -> dict[int, int]:
         is_empty = limits.key_buckets.lacks_token(slot := key_slot(concurrency_key), now_ms)
         capacities[slot] = 0 if is_empty else limits.key_capacity(concurrency_key, concurrency_limit)
     return capacities
+
+
+def recent_slots(view: View, queues: Queues, names: Iterable[str], now_ms: int) -> int:
+    """Returns the mean number of slots that the queues have kept busy: at least 1, unless all are idle. Thread-safe.
+
+    The figures come from the queues' history, which is the same on every node and survives a restart.
+    """
+    first_ms = history_rows.bucket_of(max(0, now_ms - IDLE_AFTER_MS))
+    buckets = range(first_ms, now_ms + 1, history_rows.BUCKET_MS)
+    means = []
+    for name in names:
+        if _is_known_idle(queues, name, now_ms):
+            continue
+        stored = (view.get(view.tables.queue_history, history_rows.figures_key(one, name)) for one in buckets)
+        figures = reduce(Figures.plus, map(Figures.unpack, stored))
+        # Leases reach the history some seconds late, and the earliest levels have no history.
+        if any(figures) or queues.rates(name, now_ms)[Flow.LEASED]:
+            # An attempt counts in the bucket in which it ends, so it may have begun long before the first bucket.
+            means.append(figures.duration_sum_ms / max(1, now_ms - first_ms + figures.longest_duration_ms))
+    return min(max(1, math.ceil(sum(means))), _MAX_RECENT) if means else 0
+
+
+def _is_known_idle(queues: Queues, name: str, now_ms: int) -> bool:
+    """Whether this node's rates cover the last IDLE_AFTER_MS, and have no event of the queue in that time.
+
+    The history alone would show that up to ten minutes later, because its buckets are that long.
+    """
+    since_ms, first_ms = now_ms - IDLE_AFTER_MS, queues.total_rates.first_ms
+    if first_ms is None or first_ms > since_ms:
+        return False
+    # The core thread may have counted an event after `now_ms`, and dropped the older ones.
+    ends = range(now_ms + RATE_WINDOW_MS, since_ms, -RATE_WINDOW_MS)
+    return not any(any(queues.rates(name, end_ms)) for end_ms in reversed(ends))

@@ -22,21 +22,25 @@ class Flow(IntEnum):
 class Rates:
     """Counts events over a sliding window, in buckets of five seconds.
 
-    The core thread counts, and any thread may read.
+    The core thread counts, and any thread may read. The newest bucket stays, however old it is.
     """
 
-    __slots__ = ("_buckets",)
+    __slots__ = ("_buckets", "first_ms")
 
     def __init__(self) -> None:
         # The start time of each recent bucket with its count for each flow, oldest first. A new bucket replaces the
         # whole list, so that readers need no lock.
         self._buckets: list[tuple[int, list[int]]] = []
+        # The time of the first event. Events from before a restart or an installed snapshot are unknown.
+        self.first_ms: int | None = None
 
     def count(self, flow: Flow, count: int, now_ms: int) -> None:
         start_ms = now_ms - now_ms % _BUCKET_MS
         if not self._buckets or self._buckets[-1][0] != start_ms:
             recent = [bucket for bucket in self._buckets if start_ms - RATE_WINDOW_MS <= bucket[0] < start_ms]
             self._buckets = [*recent, (start_ms, [0] * len(Flow))]
+            if self.first_ms is None:
+                self.first_ms = now_ms
         self._buckets[-1][1][flow] += count
 
     def per_s(self, now_ms: int, window_ms: int = RATE_WINDOW_MS) -> list[float]:

@@ -1,14 +1,18 @@
-"""The demand of queues: what workers run, plus what more workers could lease."""
+"""The demand of queues: what workers run, plus what more workers could lease, or what they have run recently."""
 
 import random
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
-from raftsched.client import InvalidField, JobSpec, LimitScope
+from raftsched.client import Client, InvalidField, JobSpec, LimitScope
+from raftsched.model import levels
 from raftsched.state.queries import demand
 from tests.soak import seeds
 from tests.unit.api.harness import Harness
+from tests.unit.api.queues.support import timings_loop
+from tests.unit.api.support import running_api
 
 QUEUES = ("default", "mail")
 
@@ -51,6 +55,62 @@ async def test_demand_is_what_an_unbounded_worker_gets(harness: Harness, scope: 
         assert await client.demand(*QUEUES) == expected
         core.lease(session, QUEUES)
         assert sum([queue.running async for queue in client.queues()]) == expected == await client.demand(*QUEUES)
+
+
+async def run_jobs(harness: Harness, count: int = 1, run_s: int = 0) -> None:
+    await harness.client.create_many([JobSpec("h")] * count)
+    leased, started_ms = harness.lease_after(seconds=0), harness.core.now_ms
+    harness.advance(seconds=run_s)
+    harness.core.succeed(leased, started_ms=started_ms)
+
+
+@pytest.mark.parametrize("gap_s", [1, 90, 299])
+async def test_a_trickle_has_a_demand_until_it_ends(harness: Harness, gap_s: int) -> None:
+    for _ in range(8):
+        await run_jobs(harness)
+        harness.advance(seconds=gap_s)
+        assert await harness.client.demand(*QUEUES) == 1
+        assert await harness.client.demand("mail") == 0
+    harness.advance(seconds=305 - gap_s)
+    assert await harness.client.demand(*QUEUES) == 0
+
+
+async def test_a_busy_queue_keeps_its_mean_between_bursts_unless_it_is_paused(harness: Harness) -> None:
+    loop = timings_loop(harness.core)
+    for minute in range(17):
+        await run_jobs(harness, 100, run_s=6)
+        loop.poll(60 * minute, is_draining=False)
+        harness.advance(seconds=54)
+        assert minute < 5 or await harness.client.demand("default") == 10
+    await harness.client.pause_queue("default")
+    assert await harness.client.demand("default") == 0
+
+
+async def test_the_end_of_long_jobs_does_not_raise_the_demand(harness: Harness) -> None:
+    await run_jobs(harness, 4, run_s=7_200)
+    timings_loop(harness.core).poll(0, is_draining=False)
+    assert await harness.client.demand("default") == 4
+
+
+@pytest.mark.parametrize("level", [levels.LEVEL_1, levels.HIGHEST])
+async def test_failing_jobs_are_work_at_any_level(tmp_path: Path, level: int) -> None:
+    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+        await client.create("h")
+        api.core.fire()
+        api.core.fail(api.core.lease(api.core.open_session()))
+        assert await client.demand("default") == 1
+
+
+async def test_a_restarted_node_knows_the_demand(tmp_path: Path) -> None:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
+        await client.create("h")
+        api.core.fire()
+        api.core.succeed(api.core.lease(api.core.open_session()))
+        api.core.machine.commit()
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
+        assert await client.demand("default") == 1
+        api.core.now_ms += 15 * 60_000
+        assert await client.demand("default") == 0
 
 
 async def test_counting_stops_at_its_bound(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,21 +7,12 @@ import pytest
 
 from raftsched.api.calls import level_wait
 from raftsched.client import Client, JobSpec, NodeTooOld, QueueNotFound, QueueOutlook
-from raftsched.dispatch.pending import OnResult
-from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
-from raftsched.node.timings_loop import EVERY_S, TimingsLoop
+from raftsched.node.timings_loop import EVERY_S
 from raftsched.state.queries import queues as queue_queries
 from tests.unit.api.harness import Harness
-from tests.unit.api.support import LocalCore, running_api
-
-
-def timings_loop(core: LocalCore) -> TimingsLoop:
-    def submit(command: Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
-        assert ops > 0 < timeout_s
-        on_result(core.apply(command))
-
-    return TimingsLoop(core.machine, submit, first_batch=1)
+from tests.unit.api.queues.support import timings_loop
+from tests.unit.api.support import running_api
 
 
 async def test_a_history_has_outcomes_waits_and_durations(harness: Harness) -> None:
