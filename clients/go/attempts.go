@@ -82,7 +82,9 @@ func (s *session) onReturn(l *lease, result encoded, err error) {
 	free := func() {
 		s.running--
 		delete(s.lingering, l)
-		s.stats.record(busy, len(l.payload))
+		if l.failed == nil || s.stats.isSlow(busy) {
+			s.stats.record(busy, len(l.payload))
+		}
 	}
 	var failed error
 	s.locked(func() {

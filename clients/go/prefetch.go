@@ -42,6 +42,12 @@ func (h *handlerStats) record(busy time.Duration, payloadBytes int) {
 	h.payloadBytes += (float64(payloadBytes) - h.payloadBytes) / h.samples
 }
 
+// isSlow reports whether a handler took longer than the recent ones. Only then does a failure count, because quick
+// failures must not raise the prefetch (rule W7).
+func (h *handlerStats) isSlow(busy time.Duration) bool {
+	return h.samples >= 1 && busy.Seconds() > h.seconds
+}
+
 func (h *handlerStats) age(now time.Duration) {
 	h.samples *= math.Exp2(-float64(now-h.agedAt) / float64(halfLife))
 	h.agedAt = now

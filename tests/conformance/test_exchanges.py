@@ -215,3 +215,11 @@ async def test_only_short_handlers_are_prefetched_and_the_credit_says_so(
         assert any(grant.prefetch for grant in grants) == prefetches
         # The slots finish at most 30 executions in 0.75 s.
         assert cluster.home.unused_credit <= SLOTS + (30 if prefetches else 0)
+
+
+@rule("W7")
+async def test_quick_failures_earn_no_prefetch(start_cluster: StartCluster) -> None:
+    async with start_cluster(**NO_HEARTBEATS) as cluster:
+        for execution in cluster.offer("fail", b"plain", 8 * SLOTS):
+            await cluster.failure_of(execution)
+        assert not any(grant.prefetch for grant in cluster.all_messages("credit"))

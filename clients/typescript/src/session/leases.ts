@@ -302,7 +302,8 @@ export class Leases {
     const startedMs = startedMsOf(lease);
     const durationMs = (batch.states.endedMs[index] as number) - startedMs;
     const gapMs = index && startedMs - (batch.states.startedMs[index - 1] as number);
-    this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
+    if (!outcome?.failure || outcome.failure.snooze || this.prefetch.isSlow(durationMs))
+      this.prefetch.onHandlerEnd(durationMs, gapMs, batch.received.encoded.length / batch.received.size);
     this.#finish(lease, outcome);
     if (lease.isAwaited) {
       batch.held--;

@@ -52,6 +52,11 @@ export class Prefetch {
     this.#waitSeenMs = nowMs();
   }
 
+  /** Whether a handler took longer than the recent ones. Other failures must not count, or they raise the prefetch. */
+  isSlow(durationMs: number): boolean {
+    return this.#samples >= 1 && durationMs > this.#meanMs;
+  }
+
   onHandlerEnd(durationMs: number, gapMs: number, bytes: number): void {
     this.#samples = Math.min(this.#samples + 1, MAX_SAMPLES);
     this.#meanMs += (durationMs - this.#meanMs) / this.#samples;

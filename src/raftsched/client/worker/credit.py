@@ -78,7 +78,10 @@ class CreditPolicy:
         self._lowered = min(self._lowered, concurrency)
 
     def observe(self, finished: int, occupied_s: float) -> None:
-        """Takes the running totals `RunnerPool.finished` and `RunnerPool.occupied_s`."""
+        """Takes the running totals of the handlers that have finished without failing, and `RunnerPool.occupied_s`.
+
+        A failure thus adds slot time but no handler, so quick failures do not raise the prefetch.
+        """
         if not (count := finished - self._finished):
             return
         now_s = self._clock()

@@ -552,7 +552,7 @@ class Link:
             self._send_credit(home, home.credit.outstanding, min(home.credit.prefetch, home.credit.outstanding))
 
     def _target(self, session: Session, home: NodeStream) -> int:
-        self._policy.observe(self.pool.finished, self.pool.occupied_s())
+        self._policy.observe(self.pool.finished - self.pool.failed, self.pool.occupied_s())
         return self._policy.target(interval_s=home.pace.interval_s, confirm_s=session.ack_buffer.confirm_s)
 
     def _outstanding(self) -> int:
@@ -577,7 +577,7 @@ class Link:
 
     def _stop_prefetching(self) -> int:
         """Like `_release_prefetched`, and lets the target grow again from the number of slots."""
-        self._policy.observe(self.pool.finished, self.pool.occupied_s())
+        self._policy.observe(self.pool.finished - self.pool.failed, self.pool.occupied_s())
         self._policy.reset()
         self._process_policy.observe(*self.pool.process_totals)
         self._process_policy.reset()

@@ -99,8 +99,8 @@ class RunnerPool:
         self._occupied = 0
         # The total of executions added to the pool, minus those that were dropped before they started.
         self._accepted = 0
-        # The total of executions whose handlers have ended, with any outcome.
-        self.finished = 0
+        # The total of executions whose handlers have ended, with any outcome, and of those that have failed.
+        self.finished = self.failed = 0
         self._concurrency = concurrency
         self._listener = listener
         # Set by `close`, and never cleared. A handler that is cancelled afterwards is not reported as failed.
@@ -639,6 +639,7 @@ class RunnerPool:
             context.mark_stopped(StopReason.SHUTDOWN)
             return
         report = while_draining(report_of(error)) if context.draining else report_of(error)
+        self.failed += not report.snooze
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
         # raise.
