@@ -69,6 +69,8 @@ const (
 	AlertKind_ALERT_KIND_DISK_FILLING AlertKind = 42
 	// The state stays larger than its size budget. From cluster level 5 on.
 	AlertKind_ALERT_KIND_SIZE_BUDGET AlertKind = 43
+	// A circuit breaker is open. From cluster level 6 on.
+	AlertKind_ALERT_KIND_CIRCUIT_OPEN AlertKind = 45
 )
 
 // Enum value maps for AlertKind.
@@ -95,6 +97,7 @@ var (
 		41: "ALERT_KIND_CREDENTIAL_UNUSABLE",
 		42: "ALERT_KIND_DISK_FILLING",
 		43: "ALERT_KIND_SIZE_BUDGET",
+		45: "ALERT_KIND_CIRCUIT_OPEN",
 	}
 	AlertKind_value = map[string]int32{
 		"ALERT_KIND_UNSPECIFIED":           0,
@@ -118,6 +121,7 @@ var (
 		"ALERT_KIND_CREDENTIAL_UNUSABLE":   41,
 		"ALERT_KIND_DISK_FILLING":          42,
 		"ALERT_KIND_SIZE_BUDGET":           43,
+		"ALERT_KIND_CIRCUIT_OPEN":          45,
 	}
 )
 
@@ -365,7 +369,9 @@ type Alert struct {
 	StepName     string   `protobuf:"bytes,21,opt,name=step_name,json=stepName,proto3" json:"step_name,omitempty"`
 	End          AlertEnd `protobuf:"varint,22,opt,name=end,proto3,enum=raftsched.v1.AlertEnd" json:"end,omitempty"`
 	// For GRANT_EXPIRING: the grant's name. Since 0.4.0.
-	Grant         string `protobuf:"bytes,23,opt,name=grant,proto3" json:"grant,omitempty"`
+	Grant string `protobuf:"bytes,23,opt,name=grant,proto3" json:"grant,omitempty"`
+	// For CIRCUIT_OPEN: what the breaker covers, such as "handler mail.send". Since 0.6.0.
+	Circuit       string `protobuf:"bytes,24,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +563,13 @@ func (x *Alert) GetEnd() AlertEnd {
 func (x *Alert) GetGrant() string {
 	if x != nil {
 		return x.Grant
+	}
+	return ""
+}
+
+func (x *Alert) GetCircuit() string {
+	if x != nil {
+		return x.Circuit
 	}
 	return ""
 }
@@ -2143,7 +2156,7 @@ var File_raftsched_v1_alert_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/alert.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\x8b\x06\n" +
+	"\x18raftsched/v1/alert.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xa5\x06\n" +
 	"\x05Alert\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.raftsched.v1.AlertKindR\x04kind\x12\x18\n" +
@@ -2172,7 +2185,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\rworkflow_name\x18\x14 \x01(\tR\fworkflowName\x12\x1b\n" +
 	"\tstep_name\x18\x15 \x01(\tR\bstepName\x12(\n" +
 	"\x03end\x18\x16 \x01(\x0e2\x16.raftsched.v1.AlertEndR\x03end\x12\x14\n" +
-	"\x05grant\x18\x17 \x01(\tR\x05grant\"\xf2\x03\n" +
+	"\x05grant\x18\x17 \x01(\tR\x05grant\x12\x18\n" +
+	"\acircuit\x18\x18 \x01(\tR\acircuit\"\xf2\x03\n" +
 	"\tAlertRule\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -2311,7 +2325,7 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"deliveries\x18\x01 \x03(\v2\x1b.raftsched.v1.AlertDeliveryR\n" +
 	"deliveries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\xed\x04\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\x8a\x05\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ALERT_KIND_STARTS_LATE\x10\x01\x12\x1c\n" +
@@ -2333,7 +2347,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\"\n" +
 	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)\x12\x1b\n" +
 	"\x17ALERT_KIND_DISK_FILLING\x10*\x12\x1a\n" +
-	"\x16ALERT_KIND_SIZE_BUDGET\x10+*t\n" +
+	"\x16ALERT_KIND_SIZE_BUDGET\x10+\x12\x1b\n" +
+	"\x17ALERT_KIND_CIRCUIT_OPEN\x10-*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALERT_END_JOB_SUCCEEDED\x10\x01\x12\x17\n" +

@@ -44,8 +44,12 @@ const (
 	// All suitable workers are shutting down.
 	ExplainReason_EXPLAIN_REASON_WORKERS_DRAINING ExplainReason = 13
 	// The concurrency limit of a queue, tenant or handler is reached.
-	ExplainReason_EXPLAIN_REASON_LIMIT_FULL            ExplainReason = 14
-	ExplainReason_EXPLAIN_REASON_RATE_LIMITED          ExplainReason = 15
+	ExplainReason_EXPLAIN_REASON_LIMIT_FULL   ExplainReason = 14
+	ExplainReason_EXPLAIN_REASON_RATE_LIMITED ExplainReason = 15
+	// Most attempts of the handler fail, so it starts no faster than while they succeeded. Since 0.6.0.
+	ExplainReason_EXPLAIN_REASON_HANDLER_PACED ExplainReason = 25
+	// The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
+	ExplainReason_EXPLAIN_REASON_CIRCUIT_OPEN          ExplainReason = 26
 	ExplainReason_EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN ExplainReason = 16
 	// Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
 	ExplainReason_EXPLAIN_REASON_SUSPECTED             ExplainReason = 17
@@ -128,6 +132,8 @@ var (
 		13: "EXPLAIN_REASON_WORKERS_DRAINING",
 		14: "EXPLAIN_REASON_LIMIT_FULL",
 		15: "EXPLAIN_REASON_RATE_LIMITED",
+		25: "EXPLAIN_REASON_HANDLER_PACED",
+		26: "EXPLAIN_REASON_CIRCUIT_OPEN",
 		16: "EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN",
 		17: "EXPLAIN_REASON_SUSPECTED",
 		18: "EXPLAIN_REASON_HIGHER_PRIORITY_FIRST",
@@ -179,6 +185,8 @@ var (
 		"EXPLAIN_REASON_WORKERS_DRAINING":      13,
 		"EXPLAIN_REASON_LIMIT_FULL":            14,
 		"EXPLAIN_REASON_RATE_LIMITED":          15,
+		"EXPLAIN_REASON_HANDLER_PACED":         25,
+		"EXPLAIN_REASON_CIRCUIT_OPEN":          26,
 		"EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN": 16,
 		"EXPLAIN_REASON_SUSPECTED":             17,
 		"EXPLAIN_REASON_HIGHER_PRIORITY_FIRST": 18,
@@ -665,7 +673,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\xc8\f\n" +
+	"errorClass*\x8b\r\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -678,7 +686,9 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"\x19EXPLAIN_REASON_NO_HANDLER\x10\f\x12#\n" +
 	"\x1fEXPLAIN_REASON_WORKERS_DRAINING\x10\r\x12\x1d\n" +
 	"\x19EXPLAIN_REASON_LIMIT_FULL\x10\x0e\x12\x1f\n" +
-	"\x1bEXPLAIN_REASON_RATE_LIMITED\x10\x0f\x12(\n" +
+	"\x1bEXPLAIN_REASON_RATE_LIMITED\x10\x0f\x12 \n" +
+	"\x1cEXPLAIN_REASON_HANDLER_PACED\x10\x19\x12\x1f\n" +
+	"\x1bEXPLAIN_REASON_CIRCUIT_OPEN\x10\x1a\x12(\n" +
 	"$EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN\x10\x10\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_SUSPECTED\x10\x11\x12(\n" +
 	"$EXPLAIN_REASON_HIGHER_PRIORITY_FIRST\x10\x12\x12\x1f\n" +

@@ -92,12 +92,18 @@ type Limit struct {
 	// The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served.
 	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
+	// Whether executions wait, with their attempts unspent, while nearly all attempts fail. A few probes find the
+	// recovery. The handler "*", which takes no other option, sets this for every handler. Since 0.6.0.
+	CircuitBreaker bool `protobuf:"varint,7,opt,name=circuit_breaker,json=circuitBreaker,proto3" json:"circuit_breaker,omitempty"`
 	// Output only. The number of current leases that count against the limit; 0 for the default limit.
 	Leased uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
 	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.
 	Warning string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
 	// Whether this is the default limit: the tenant "*", put at level 4 or later. Ignored in requests. Since 0.4.0.
-	IsDefault     bool `protobuf:"varint,12,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
+	IsDefault bool `protobuf:"varint,12,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
+	// The number of circuits that this limit's breaker has open now. A handler has one circuit for each tenant, and one
+	// for all tenants. Ignored in requests. Since 0.6.0.
+	OpenCircuits  uint32 `protobuf:"varint,13,opt,name=open_circuits,json=openCircuits,proto3" json:"open_circuits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -174,6 +180,13 @@ func (x *Limit) GetWeight() uint32 {
 	return 0
 }
 
+func (x *Limit) GetCircuitBreaker() bool {
+	if x != nil {
+		return x.CircuitBreaker
+	}
+	return false
+}
+
 func (x *Limit) GetLeased() uint64 {
 	if x != nil {
 		return x.Leased
@@ -193,6 +206,13 @@ func (x *Limit) GetIsDefault() bool {
 		return x.IsDefault
 	}
 	return false
+}
+
+func (x *Limit) GetOpenCircuits() uint32 {
+	if x != nil {
+		return x.OpenCircuits
+	}
+	return 0
 }
 
 type PutLimitRequest struct {
@@ -530,7 +550,7 @@ var File_raftsched_v1_limit_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\x8a\x02\n" +
+	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xd8\x02\n" +
 	"\x05Limit\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -538,12 +558,14 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
 	"rate_per_s\x18\x04 \x01(\x01R\bratePerS\x12\x14\n" +
 	"\x05burst\x18\x05 \x01(\rR\x05burst\x12\x16\n" +
-	"\x06weight\x18\x06 \x01(\rR\x06weight\x12\x16\n" +
+	"\x06weight\x18\x06 \x01(\rR\x06weight\x12'\n" +
+	"\x0fcircuit_breaker\x18\a \x01(\bR\x0ecircuitBreaker\x12\x16\n" +
 	"\x06leased\x18\n" +
 	" \x01(\x04R\x06leased\x12\x18\n" +
 	"\awarning\x18\v \x01(\tR\awarning\x12\x1d\n" +
 	"\n" +
-	"is_default\x18\f \x01(\bR\tisDefault\"o\n" +
+	"is_default\x18\f \x01(\bR\tisDefault\x12#\n" +
+	"\ropen_circuits\x18\r \x01(\rR\fopenCircuits\"o\n" +
 	"\x0fPutLimitRequest\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\"\n" +
 	"\n" +

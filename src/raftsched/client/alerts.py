@@ -50,6 +50,8 @@ class Alert:
     end: AlertEnd | None = None
     # For GRANT_EXPIRING: the grant's name.
     grant: str = ""
+    # For CIRCUIT_OPEN: what the breaker covers, such as "handler mail.send".
+    circuit: str = ""
 
 
 @frozen()

@@ -64,3 +64,4 @@ class LimitSpec:
     rate_per_s: float = 0.0
     burst: int = 0
     weight: int = 0
+    circuit_breaker: bool = False

@@ -547,3 +547,6 @@ class Limit:
     warning: str = ""
     # Whether this is the default limit, which each named tenant without a limit of its own gets for itself.
     is_default: bool = False
+    # Whether the limit has a circuit breaker, and how many circuits that has open now.
+    circuit_breaker: bool = False
+    open_circuits: int = 0

@@ -44,6 +44,7 @@ _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     ),
     alert_pb2.ALERT_KIND_DISK_FILLING: "See when, and which retention would fit: raftsched cluster status",
     alert_pb2.ALERT_KIND_SIZE_BUDGET: "See what takes the space: raftsched cluster status",
+    alert_pb2.ALERT_KIND_CIRCUIT_OPEN: "Fix the cause of the failures, and probes will close it: raftsched limit list",
     alert_pb2.ALERT_KIND_DISK_FULL: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_NO_NEW_WORK: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",

@@ -61,7 +61,7 @@ class Subject(NamedTuple):
 
     kind: int
     namespace: str = ""
-    # The name of the rule or, for the alarm GRANT_EXPIRING, of the grant.
+    # The name of the rule, or the grant of the alarm GRANT_EXPIRING, or the circuit of CIRCUIT_OPEN.
     rule: str = ""
     job: int = 0
     node: int = 0
@@ -71,7 +71,7 @@ class Subject(NamedTuple):
 def subject_of(alert: alert_pb2.Alert) -> Subject:
     if alert.rule:
         return Subject(alert.kind, alert.namespace, alert.rule, alert.job_id)
-    return Subject(alert.kind, rule=alert.grant, node=alert.node, queue=alert.queue)
+    return Subject(alert.kind, rule=alert.grant or alert.circuit, node=alert.node, queue=alert.queue)
 
 
 def to_timestamp(time_ms: int) -> Timestamp:

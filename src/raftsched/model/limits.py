@@ -183,6 +183,8 @@ BURST_MAX = 1_000_000
 # would keep other tenants waiting too long.
 # From level 4 on, the limit that is put for this tenant is the default of all named tenants.
 DEFAULT_LIMIT_TENANT = "*"
+# The name of the handler limit that gives every handler a circuit breaker.
+ALL_HANDLERS = "*"
 WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100

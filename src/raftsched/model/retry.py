@@ -19,6 +19,8 @@ RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 SHUTDOWN_CLASS = "raftsched.Shutdown"
 # The class of the snooze with which an execution waits for its children or a signal.
 WAITING_CLASS = "raftsched.Waiting"
+# The class of the snooze that replaces a failure while a circuit breaker is open.
+CIRCUIT_OPEN_CLASS = "raftsched.CircuitOpen"
 # The class of a parent that returned, and has a failed child that none of its waits had reported.
 CHILD_FAILED_CLASS = "raftsched.ChildFailed"
 

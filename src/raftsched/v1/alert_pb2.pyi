@@ -33,6 +33,7 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_CREDENTIAL_UNUSABLE: _ClassVar[AlertKind]
     ALERT_KIND_DISK_FILLING: _ClassVar[AlertKind]
     ALERT_KIND_SIZE_BUDGET: _ClassVar[AlertKind]
+    ALERT_KIND_CIRCUIT_OPEN: _ClassVar[AlertKind]
 
 class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -77,6 +78,7 @@ ALERT_KIND_NO_QUORUM: AlertKind
 ALERT_KIND_CREDENTIAL_UNUSABLE: AlertKind
 ALERT_KIND_DISK_FILLING: AlertKind
 ALERT_KIND_SIZE_BUDGET: AlertKind
+ALERT_KIND_CIRCUIT_OPEN: AlertKind
 ALERT_END_UNSPECIFIED: AlertEnd
 ALERT_END_JOB_SUCCEEDED: AlertEnd
 ALERT_END_JOB_ENDED: AlertEnd
@@ -93,7 +95,7 @@ DELIVERY_STATE_DELIVERED: DeliveryState
 DELIVERY_STATE_FAILED: DeliveryState
 
 class Alert(_message.Message):
-    __slots__ = ("id", "kind", "message", "next_step", "raise_time", "resolve_time", "namespace", "rule", "job_id", "job_name", "execution_id", "queue", "handler", "node", "since_time", "skip_reason", "failures", "error", "workflow_id", "workflow_name", "step_name", "end", "grant")
+    __slots__ = ("id", "kind", "message", "next_step", "raise_time", "resolve_time", "namespace", "rule", "job_id", "job_name", "execution_id", "queue", "handler", "node", "since_time", "skip_reason", "failures", "error", "workflow_id", "workflow_name", "step_name", "end", "grant", "circuit")
     ID_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -117,6 +119,7 @@ class Alert(_message.Message):
     STEP_NAME_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     GRANT_FIELD_NUMBER: _ClassVar[int]
+    CIRCUIT_FIELD_NUMBER: _ClassVar[int]
     id: int
     kind: AlertKind
     message: str
@@ -140,7 +143,8 @@ class Alert(_message.Message):
     step_name: str
     end: AlertEnd
     grant: str
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step_name: _Optional[str] = ..., end: _Optional[_Union[AlertEnd, str]] = ..., grant: _Optional[str] = ...) -> None: ...
+    circuit: str
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step_name: _Optional[str] = ..., end: _Optional[_Union[AlertEnd, str]] = ..., grant: _Optional[str] = ..., circuit: _Optional[str] = ...) -> None: ...
 
 class AlertRule(_message.Message):
     __slots__ = ("namespace", "name", "kind", "job_id", "job_name", "labels", "queue", "handler", "threshold", "failures", "skip_reasons", "channels")

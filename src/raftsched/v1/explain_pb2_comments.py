@@ -24,6 +24,8 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NO_HANDLER': 'Workers serve the queue, but none has the handler.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WORKERS_DRAINING': 'All suitable workers are shutting down.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_LIMIT_FULL': 'The concurrency limit of a queue, tenant or handler is reached.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_HANDLER_PACED': 'Most attempts of the handler fail, so it starts no faster than while they succeeded. Since 0.6.0.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_CIRCUIT_OPEN': 'The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_SUSPECTED': 'Workers crashed while they had leased the execution, so it waits for a worker that runs little else.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_WORKERS_BUSY': "The queue's workers are busy with other executions; there is no other obstacle.",
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_IDLE': 'The queue has no ready or running executions.',

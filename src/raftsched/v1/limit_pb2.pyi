@@ -19,26 +19,30 @@ LIMIT_SCOPE_TENANT: LimitScope
 LIMIT_SCOPE_HANDLER: LimitScope
 
 class Limit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "leased", "warning", "is_default")
+    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "leased", "warning", "is_default", "open_circuits")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
     RATE_PER_S_FIELD_NUMBER: _ClassVar[int]
     BURST_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    CIRCUIT_BREAKER_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     IS_DEFAULT_FIELD_NUMBER: _ClassVar[int]
+    OPEN_CIRCUITS_FIELD_NUMBER: _ClassVar[int]
     scope: LimitScope
     name: str
     concurrency: int
     rate_per_s: float
     burst: int
     weight: int
+    circuit_breaker: bool
     leased: int
     warning: str
     is_default: bool
-    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ...) -> None: ...
+    open_circuits: int
+    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ..., open_circuits: _Optional[int] = ...) -> None: ...
 
 class PutLimitRequest(_message.Message):
     __slots__ = ("limit", "request_id")

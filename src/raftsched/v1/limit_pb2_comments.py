@@ -10,9 +10,11 @@ COMMENTS = {
     'raftsched.v1.Limit.rate_per_s': 'The average number of executions leased per second: 0.001–1,000,000, in steps of 0.001; unlimited when 0. In any k seconds, at most burst + k × rate_per_s are leased.',
     'raftsched.v1.Limit.burst': 'The number of executions that may be leased at once after an idle period, up to 1,000,000. 0 means rate_per_s, but at least 1.',
     'raftsched.v1.Limit.weight': "The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served. 1–100; 1 when 0. Only for the scope TENANT.",
+    'raftsched.v1.Limit.circuit_breaker': 'Whether executions wait, with their attempts unspent, while nearly all attempts fail. A few probes find the recovery. The handler "*", which takes no other option, sets this for every handler. Since 0.6.0.',
     'raftsched.v1.Limit.leased': 'Output only. The number of current leases that count against the limit; 0 for the default limit.',
     'raftsched.v1.Limit.warning': 'Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.',
     'raftsched.v1.Limit.is_default': 'Whether this is the default limit: the tenant "*", put at level 4 or later. Ignored in requests. Since 0.4.0.',
+    'raftsched.v1.Limit.open_circuits': "The number of circuits that this limit's breaker has open now. A handler has one circuit for each tenant, and one for all tenants. Ignored in requests. Since 0.6.0.",
     'raftsched.v1.PutLimitRequest.request_id': 'Works like PauseJobRequest.request_id, scoped to the limit. A repeated request returns the current limit, or an empty limit if it has been deleted.',
     'raftsched.v1.DeleteLimitRequest.request_id': 'See PutLimitRequest.request_id.',
 }

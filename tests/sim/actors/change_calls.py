@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from google.protobuf.field_mask_pb2 import FieldMask
 
+from raftsched.model import levels
 from raftsched.model.errors import (
     BackfillNotFound,
     CalendarChanged,
@@ -78,10 +79,14 @@ class ChangeCalls(BulkCalls):
                 limit.rate_per_s, limit.burst = rng.choice((10, 30)), rng.randint(1, 10)
             if scope == limit_pb2.LIMIT_SCOPE_TENANT:
                 limit.weight = rng.randint(1, 5)
+            limit.circuit_breaker = limit.concurrency % 2 == 1 and name != "*" and self._has_breakers()
             method, request = "put_limit", self._with_request_id(limit_pb2.PutLimitRequest(limit=limit))
         response = await self._call(method, request)
         self._record_confirmation(response.index, "limits")
         self._remember_for_duplicate(method, request)
+
+    def _has_breakers(self) -> bool:
+        return all(node.is_responsive and node.live.engine.machine.level >= levels.CIRCUITS for node in self._nodes)
 
     async def _put_calendar(self, name: str) -> None:
         """Creates or replaces the calendar with new random content."""

@@ -16,6 +16,7 @@ from raftsched.model.alerts import kind_name
 from raftsched.node.alerts.alarm_watch import MAX_EXPIRING_GRANTS, MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.pki.pem import UnusableFile
+from raftsched.v1 import limit_pb2
 from raftsched.v1.access_pb2 import Grant
 from tests.unit.state.support.machines import Node, create_command
 
@@ -47,6 +48,19 @@ def test_a_node_that_stays_away_raises_one_alarm_under_any_leader(node: Node) ->
     assert watch_for(node, away, 60) == ["1 NODE_DOWN 3"]
     assert watch_for(node, replace(away, node_id=2, leader_id=2), 10) == ["1 NODE_DOWN 3"]
     assert watch_for(node, LEADER, 1) == ["1 NODE_DOWN 3"]
+    assert watch_for(node, LEADER, 10) == []
+
+
+def test_each_open_circuit_breaker_has_an_alarm_until_a_probe_succeeds(node: Node) -> None:
+    node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="*", circuit_breaker=True))
+    session = node.open_session()
+    for handler in "ab":
+        leased = node.run(session, 10, handler=handler)
+        node.fail(leased.token, leased.executions)
+    assert watch_for(node, LEADER, 1) == ["1 CIRCUIT_OPEN ", "2 CIRCUIT_OPEN "]
+    node.fire()
+    probes = node.lease(session)
+    node.ack(probes.token, probes.executions)
     assert watch_for(node, LEADER, 10) == []
 
 

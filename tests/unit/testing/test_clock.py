@@ -108,3 +108,15 @@ def test_the_clock_refuses_an_invalid_or_past_time(cluster: LocalCluster, until:
     with pytest.raises(InvalidField) as raised:
         cluster.advance(until)
     assert (raised.value.field, cluster.now) == ("until", MONDAY)
+
+
+def test_a_failing_handler_is_not_paced_while_the_clock_stands_still(app: Worker, cluster: LocalCluster) -> None:
+    @app.handler("refuses")
+    def refuses(context: Context) -> None:
+        if context.job_id > 1:
+            raise ConnectionError
+
+    cluster.raise_errors = False
+    for _ in range(31):
+        cluster.client.create("refuses", delay=0)
+    assert [len(cluster.advance(seconds)) for seconds in (0, 1, 2)] == [31, 30, 30]

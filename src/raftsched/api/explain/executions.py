@@ -13,6 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.durations import format_duration
 from raftsched.model.phrases import counted, rough_duration
+from raftsched.model.retry import CIRCUIT_OPEN_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.occurrences import has_missed_deadline
@@ -81,8 +82,11 @@ def _awaiting_retry(
     can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.RETRY_NOW
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
-        is_interrupted = any(latest.is_interrupted for latest in attempts_of(ctx.view, record)[-1:])
+        latest = attempts_of(ctx.view, record)[-1:]
+        is_interrupted = any(one.is_interrupted for one in latest)
         cause = "released by a worker that stopped" if is_interrupted else "snoozed by its handler"
+        if latest and latest[0].error_class == CIRCUIT_OPEN_CLASS:
+            cause = f"snoozed by an open circuit breaker after a failure ({_error_line(latest[0].error)})"
         summary = f"{subject} was {cause}, and is due again {when}"
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms

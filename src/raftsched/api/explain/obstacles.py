@@ -13,6 +13,7 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
+from raftsched.api.explain.circuits import explain_circuit, strictest_circuit
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
 from raftsched.model.handler_sets import UnservedReason, describe_unserved, unserved_reason
@@ -64,6 +65,7 @@ def obstacles(ctx: ExplainContext, profile: Profile, subject: str, payload_bytes
         *lasting_obstacles(
             ctx, settings.queue, settings.handler, subject, settings.namespace, payload_bytes=payload_bytes
         ),
+        *explain_circuit(ctx, profile, subject),
         *_full_limits(ctx, profile, subject),
     ]
 
@@ -103,13 +105,15 @@ def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
     """Returns which obstacles the profile's executions have, without building explanations.
 
     The flags say that no worker can run them, that their concurrency key is in use, and that the limit of their queue,
-    of their tenant and of their handler has no capacity. A paused queue and draining workers have no flag.
+    of their tenant and of their handler has no capacity, and that failures slow them. A paused queue and draining
+    workers have no flag.
     """
     limits, settings = ctx.machine.queues.limits, profile.message
     return (
         unserved_reason(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
         _is_key_taken(ctx, profile) or _lacks_key_token(ctx, profile),
-        *(limits.capacity(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
+        *(limits.configured_capacity(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
+        strictest_circuit(ctx, profile) is not None,
     )
 
 
@@ -187,7 +191,7 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
             summary = f"{subject} because the limit of the {owner} is full: {leased:,} of {row.concurrency:,}"
             remedy = "wait for one of these runs to end, or raise the limit"
             yield make_explanation("LIMIT_FULL", summary + blockers, remedy, "limit list", **blocking)
-        elif row is not None and limits.capacity(slot, ctx.now_ms) == 0:
+        elif row is not None and limits.configured_capacity(slot, ctx.now_ms) == 0:
             summary = f"{subject} because the {owner} is limited to a rate of {row.rate / 1000:,.10g} a second"
             yield make_explanation("RATE_LIMITED", summary, "wait, or raise the rate", "limit list")
     if _lacks_key_token(ctx, profile):

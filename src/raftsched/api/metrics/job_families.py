@@ -15,6 +15,7 @@ from raftsched.model.meters import OTHER, Labels, Reader
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.queries import cluster, stored_counts
 from raftsched.state.queries.backlogs import QueueFigures
+from raftsched.state.queries.circuits import tripped_circuits
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
@@ -104,6 +105,15 @@ def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
     workers = {key: one.workers for key, one in shown.items()}
     yield gauges("queue_workers", "Workers that serve the queue.", ["queue"], workers)
     yield gauges("queue_paused", "1 for a paused queue.", ["queue"], {key: 1 for key in shown if shown[key].pause})
+
+
+def circuits(view: View, live: Limits) -> Iterator[Metric]:
+    for name, is_open, text in (
+        ("circuits_open", True, "Open circuit breakers. A handler has one for each tenant, and one for all tenants."),
+        ("circuits_paced", False, "Circuits whose handler is paced, because most of its attempts fail."),
+    ):
+        found = tripped_circuits(view, live, is_open=is_open)
+        yield gauges(name, text, ["kind", "name"], {(one.scope, one.name): one.circuits for one in found})
 
 
 def limits(live: Limits) -> Iterator[Metric]:

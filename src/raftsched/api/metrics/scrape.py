@@ -117,6 +117,7 @@ class Scrape:
                 return [
                     *job_families.queues(queue_figures(view, self.machine.queues, now_ms), view),
                     *job_families.limits(self.machine.queues.limits),
+                    *job_families.circuits(view, self.machine.queues.limits),
                     *job_families.stored(view, now_ms),
                     *job_families.watched(view, now_ms),
                 ]

@@ -7,6 +7,7 @@ limit can also set its weight in the round-robin between tenants. The state mach
 from typing import cast
 
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import (
@@ -23,6 +24,8 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
 from raftsched.state.results import LimitStored
+from raftsched.state.scheduler.limits import ALL_HANDLERS_KEY, DEFAULT_KEY
+from raftsched.store import keys
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 
@@ -35,13 +38,19 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
 
+    def _messages(self, *records: LimitRecord) -> list[limit_pb2.Limit]:
+        open_circuits = self._gate.core.machine.queues.limits.open_circuits()
+        return [_message(one, open_circuits[keys.limit(one.scope, one.name)]) for one in records]
+
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         command = put_command(request.limit)
+        if command.circuit_breaker:
+            await require_level(levels.CIRCUITS, self._gate, context, "limit.circuit_breaker")
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
-            return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.response_index)
+            return limit_pb2.PutLimitResponse(limit=self._messages(record)[0], index=self._gate.response_index)
 
         def read_view(view: View) -> LimitRecord | None:
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
@@ -49,7 +58,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         now = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
         # This is a retry of a request that was already applied, so return the limit as it is now. If it has been
         # deleted since, return only its scope and name.
-        limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
+        limit = self._messages(now)[0] if now else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
 
     async def ListLimits(
@@ -62,7 +71,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
                 view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
             )
             return limit_pb2.ListLimitsResponse(
-                limits=map(_message, page.items),
+                limits=self._messages(*page.items),
                 next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
                 index=view.state().applied_index,
             )
@@ -95,8 +104,16 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         raise InvalidField("needs a rate_per_s", field="limit.burst")
     if limit.weight and limit.scope != _TENANT:
         raise InvalidField("only tenants are served by weight; leave it unset", field="limit.weight")
-    if not (limit.concurrency or limit.rate_per_s or limit.weight):
-        raise InvalidField("limits nothing; set concurrency, rate_per_s, or a tenant's weight", field="limit")
+    key = keys.limit(limit.scope, limit.name)
+    if key == ALL_HANDLERS_KEY and (limit.concurrency or limit.rate_per_s):
+        raise InvalidField("the handler * takes only circuit_breaker; name one handler", field="limit.name")
+    if key == DEFAULT_KEY and limit.circuit_breaker:
+        message = "not for the tenant *; set it for the handler *, whose breakers open for each tenant separately"
+        raise InvalidField(message, field="limit.circuit_breaker")
+    if not (limit.concurrency or limit.rate_per_s or limit.weight or limit.circuit_breaker):
+        raise InvalidField(
+            "limits nothing; set concurrency, rate_per_s, circuit_breaker, or a tenant's weight", field="limit"
+        )
     return command_pb2.PutLimit(
         scope=limit.scope,
         name=limit.name,
@@ -104,6 +121,7 @@ def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         rate=validate.rate(limit.rate_per_s, "limit.rate_per_s"),
         burst=limit.burst,
         weight=limit.weight,
+        circuit_breaker=limit.circuit_breaker,
     )
 
 
@@ -111,7 +129,8 @@ def _check_name(scope: int, name: str, prefix: str) -> None:
     if scope == limit_pb2.LIMIT_SCOPE_QUEUE:
         validate.check_queue(name, f"{prefix}name")
     elif scope == limit_pb2.LIMIT_SCOPE_HANDLER:
-        validate.check_handler(name, f"{prefix}name")
+        if name != limits.ALL_HANDLERS:
+            validate.check_handler(name, f"{prefix}name")
     elif scope == _TENANT:
         if not name:
             raise InvalidField(f"empty; 1–{limits.TENANT_MAX_LENGTH} characters are allowed", field=f"{prefix}name")
@@ -120,7 +139,7 @@ def _check_name(scope: int, name: str, prefix: str) -> None:
         raise InvalidField(f"{scope} is not a scope; QUEUE, TENANT and HANDLER are allowed", field=f"{prefix}scope")
 
 
-def _message(record: LimitRecord) -> limit_pb2.Limit:
+def _message(record: LimitRecord, open_circuits: int) -> limit_pb2.Limit:
     row = record.row
     return limit_pb2.Limit(
         scope=cast("limit_pb2.LimitScope", record.scope),
@@ -132,6 +151,8 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
         leased=record.leased,
         warning=record.warning,
         is_default=row.is_default,
+        circuit_breaker=row.circuit_breaker,
+        open_circuits=open_circuits,
     )
 
 

@@ -238,6 +238,7 @@ _LIMIT = {
     "concurrency": or_zero(whole_number(1), "no limit; pause a queue to stop its work"),
     "rate_per_s": or_zero(number(limits.RATE_PER_S_MIN), "no limit; pause a queue to stop its work"),
     "burst": or_zero(whole_number(1), "the default, one second's worth of rate_per_s"),
+    "circuit_breaker": BOOLEAN,
 }
 _WEIGHT = or_zero(whole_number(1, limits.WEIGHT_MAX), "the default weight of 1")
 _SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": _WEIGHT}}

@@ -13,7 +13,7 @@ from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Limit, LimitScope
 
 _SCOPE = Keyword([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
-_COLUMNS = ("scope", "name", "concurrency", "rate per s", "burst", "weight", "leased now")
+_COLUMNS = ("scope", "name", "concurrency", "rate per s", "burst", "weight", "leased now", "breaker")
 
 
 @click.group("limit", epilog=EXIT_CODES_HELP)
@@ -51,6 +51,11 @@ def limit() -> None:
     metavar="N",
     help="A tenant's weight in the round-robin among tenants, 1 to 100.  [default: 1]",
 )
+@click.option(
+    "--circuit-breaker",
+    is_flag=True,
+    help="Let jobs wait, with their attempts unspent, while nearly all attempts fail.",
+)
 @connects
 def put(
     connection: Connection,
@@ -60,17 +65,20 @@ def put(
     rate: float | None,
     burst: int | None,
     weight: int | None,
+    circuit_breaker: bool,
 ) -> None:
     """Create or replace the limit of a queue, tenant or handler.
 
     NAME is the name of the queue, tenant or handler. Repeating the command changes nothing. The tenant '*' is the
-    default, which each named tenant without a limit of its own gets for itself.
+    default, which each named tenant without a limit of its own gets for itself. The handler '*' gives every handler a
+    circuit breaker.
 
     \b
     Examples:
       raftsched limit put handler mail.send --rate 50 --burst 100
       raftsched limit put tenant acme --concurrency 20 --weight 3
       raftsched limit put tenant '*' --concurrency 5 --rate 10
+      raftsched limit put handler '*' --circuit-breaker
     """
     with connection.client() as client:
         stored = client.put_limit(
@@ -80,6 +88,7 @@ def put(
             rate_per_s=rate or 0.0,
             burst=burst or 0,
             weight=weight or 0,
+            circuit_breaker=circuit_breaker,
         )
     print_response(connection, stored, lambda: print_table(_COLUMNS, [_row(stored)], empty=""))
 
@@ -129,4 +138,5 @@ def _row(found: Limit) -> tuple[Any, ...]:
         found.burst or None,
         found.weight or None,
         None if found.is_default else found.leased,
+        ("open" if found.open_circuits else "closed") if found.circuit_breaker else None,
     )

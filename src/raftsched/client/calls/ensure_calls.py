@@ -200,7 +200,7 @@ def _workflow_message(spec: WorkflowSpec, namespace: str) -> apply_pb2.WorkflowD
 
 
 def _limit_message(spec: LimitSpec) -> limit_pb2.Limit:
-    limit, names = limit_pb2.Limit(), ("name", "concurrency", "rate_per_s", "burst", "weight")
+    limit, names = limit_pb2.Limit(), ("name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker")
     convert.fill_limit(limit, spec.scope, {name: getattr(spec, name) for name in names})
     return limit
 

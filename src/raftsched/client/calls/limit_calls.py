@@ -21,6 +21,7 @@ class LimitCalls(ClientPart):
         rate_per_s: float = 0.0,
         burst: int = 0,
         weight: int = 0,
+        circuit_breaker: bool = False,
         request_id: str | None = None,
     ) -> Limit:
         """Creates or replaces a cluster-wide limit, which applies from the next lease on. Safe to repeat.
@@ -36,13 +37,22 @@ class LimitCalls(ClientPart):
                 1.
             weight: For a tenant, the number of executions that it gets in each round of the round-robin among tenants,
                 1 to 100. Default: 1.
+            circuit_breaker: Whether executions wait, with their attempts unspent, while nearly all attempts fail. The
+                handler "*" sets this for every handler.
         """
         request = build(limit_pb2.PutLimitRequest, request_id=convert.request_id(request_id))
         request.limit.SetInParent()
         convert.fill_limit(
             request.limit,
             scope,
-            {"name": name, "concurrency": concurrency, "rate_per_s": rate_per_s, "burst": burst, "weight": weight},
+            {
+                "name": name,
+                "concurrency": concurrency,
+                "rate_per_s": rate_per_s,
+                "burst": burst,
+                "weight": weight,
+                "circuit_breaker": circuit_breaker,
+            },
         )
         response = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
         return convert.limit_value(response.limit)

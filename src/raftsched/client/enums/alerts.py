@@ -27,6 +27,7 @@ class AlertKind(StrEnum):
       that do not work. Since 0.4.0.
     * DISK_FILLING: A member's disk is forecast to be full soon. From cluster level 5 on.
     * SIZE_BUDGET: The state stays larger than its size budget. From cluster level 5 on.
+    * CIRCUIT_OPEN: A circuit breaker is open. From cluster level 6 on.
     """
 
     __module__ = "raftsched.client.alerts"
@@ -52,6 +53,7 @@ class AlertKind(StrEnum):
     CREDENTIAL_UNUSABLE = "CREDENTIAL_UNUSABLE"
     DISK_FILLING = "DISK_FILLING"
     SIZE_BUDGET = "SIZE_BUDGET"
+    CIRCUIT_OPEN = "CIRCUIT_OPEN"
 
 
 class AlertEnd(StrEnum):

@@ -16,6 +16,8 @@ class ExplainReason(StrEnum):
     * NO_HANDLER: Workers serve the queue, but none has the handler.
     * WORKERS_DRAINING: All suitable workers are shutting down.
     * LIMIT_FULL: The concurrency limit of a queue, tenant or handler is reached.
+    * HANDLER_PACED: Most attempts of the handler fail, so it starts no faster than while they succeeded. Since 0.6.0.
+    * CIRCUIT_OPEN: The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
     * SUSPECTED: Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
     * WORKERS_BUSY: The queue's workers are busy with other executions; there is no other obstacle.
     * IDLE: The queue has no ready or running executions.
@@ -61,6 +63,8 @@ class ExplainReason(StrEnum):
     WORKERS_DRAINING = "WORKERS_DRAINING"
     LIMIT_FULL = "LIMIT_FULL"
     RATE_LIMITED = "RATE_LIMITED"
+    HANDLER_PACED = "HANDLER_PACED"
+    CIRCUIT_OPEN = "CIRCUIT_OPEN"
     CONCURRENCY_KEY_TAKEN = "CONCURRENCY_KEY_TAKEN"
     SUSPECTED = "SUSPECTED"
     HIGHER_PRIORITY_FIRST = "HIGHER_PRIORITY_FIRST"

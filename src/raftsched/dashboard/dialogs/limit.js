@@ -15,6 +15,7 @@ export function openLimitDialog(limit) {
     rate: `${limit?.rate_per_s || ""}`,
     burst: `${limit?.burst || ""}`,
     weight: `${limit?.weight || ""}`,
+    breaker: limit?.circuit_breaker ? "on" : "off",
   };
   const number = { type: "number", min: 1, placeholder: "No limit" };
   const body = () =>
@@ -27,6 +28,7 @@ export function openLimitDialog(limit) {
       field("Executions per second", form, "rate", { ...number, min: 0.001, step: 0.001 }),
       form.rate && field("Burst", form, "burst", { ...number, placeholder: "Same as the rate" }),
       form.scope === "TENANT" && field("Weight", form, "weight", { ...number, placeholder: "1" }),
+      field("Circuit breaker", form, "breaker", { choices: { off: "Off", on: "On" } }),
     );
   const submit = () =>
     change("PUT /api/limits/{scope}/{name}", {
@@ -36,6 +38,7 @@ export function openLimitDialog(limit) {
       rate_per_s: Number(form.rate),
       burst: form.rate ? Number(form.burst) : 0,
       weight: form.scope === "TENANT" ? Number(form.weight) : 0,
+      circuit_breaker: form.breaker === "on",
     });
   openDialog({ title: limit ? `Edit the limit on ${limit.name}` : "Set a limit", verb: "Save", body, submit });
 }

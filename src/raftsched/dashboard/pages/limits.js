@@ -26,11 +26,12 @@ export function limitsPage() {
         table(limits, ({ scope, name }) => `${scope} ${name}`, [
           [
             "Limit",
-            ({ scope, name, weight, is_default, warning }) =>
+            ({ scope, name, weight, is_default, circuit_breaker, open_circuits, warning }) =>
               twoLines(scope === "QUEUE" ? queueLink(name) : name, [
                 words(scope ?? ""),
                 weight > 1 && `, weight ${weight}`,
                 is_default && ", the default for each",
+                circuit_breaker && `, circuit breaker ${open_circuits ? "open" : "closed"}`,
                 warning && `. ${warning}`,
               ]),
           ],

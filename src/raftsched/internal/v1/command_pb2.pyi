@@ -1370,20 +1370,22 @@ class CancelBackfill(_message.Message):
     def __init__(self, backfill: _Optional[int] = ...) -> None: ...
 
 class PutLimit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate", "burst", "weight")
+    __slots__ = ("scope", "name", "concurrency", "rate", "burst", "weight", "circuit_breaker")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
     RATE_FIELD_NUMBER: _ClassVar[int]
     BURST_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
+    CIRCUIT_BREAKER_FIELD_NUMBER: _ClassVar[int]
     scope: int
     name: str
     concurrency: int
     rate: int
     burst: int
     weight: int
-    def __init__(self, scope: _Optional[int] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate: _Optional[int] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ...) -> None: ...
+    circuit_breaker: bool
+    def __init__(self, scope: _Optional[int] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate: _Optional[int] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ...) -> None: ...
 
 class DeleteLimit(_message.Message):
     __slots__ = ("scope", "name")

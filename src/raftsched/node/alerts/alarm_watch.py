@@ -18,6 +18,7 @@ from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.pki.pem import UnusableFile
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
+from raftsched.state.queries.circuits import tripped_circuits
 from raftsched.v1 import access_pb2, alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 
@@ -77,6 +78,7 @@ class AlarmWatch:
         if view.leader_id == view.node_id:
             found += [*self._cluster_alarms(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
             found += self._storage_alarms(view)
+            found += self._open_breakers()
             found += islice(self._expiring_grants(now_ms), MAX_EXPIRING_GRANTS)
         present, alarms = {subject_of(alarm): alarm for alarm in found}, self._machine.alerts.alarms
         differences = [(subject, True) for subject in present if subject not in alarms]
@@ -132,6 +134,11 @@ class AlarmWatch:
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FILLING, message="The state's growth will soon fill a disk.")
         if view.budget.is_unmet:
             yield Alert(kind=alert_pb2.ALERT_KIND_SIZE_BUDGET, message="The state stays larger than its size budget.")
+
+    def _open_breakers(self) -> Iterator[Alert]:
+        for scope, name, _ in tripped_circuits(self._machine.view(), self._machine.queues.limits, is_open=True):
+            message = f"The circuit breaker of the {scope} {name} is open: its attempts keep failing, so jobs wait."
+            yield Alert(kind=alert_pb2.ALERT_KIND_CIRCUIT_OPEN, circuit=f"{scope} {name}", message=message)
 
     def _expiring_grants(self, now_ms: int) -> Iterator[Alert]:
         """Yields an alarm for each grant that expires within its notice period, or expired less than a day ago.

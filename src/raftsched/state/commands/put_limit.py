@@ -15,8 +15,6 @@ from raftsched.state.results import Done, LimitStored
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.scheduler.limits import (
     DEFAULT_KEY,
-    EXECUTION,
-    content_at,
     handler_slot,
     queue_slot,
     slot_of_row,
@@ -26,6 +24,7 @@ from raftsched.store import keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import limit_name
 from raftsched.store.queues import limit_rows
+from raftsched.store.queues.limit_rows import EXECUTION, content_at
 from raftsched.v1 import apply_pb2, limit_pb2
 
 # For each scope: the kind under which its names are interned, and the function from an interned id to a slot.
@@ -57,6 +56,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
         content=0,
         at_ms=context.now_ms,
         id=number,
+        circuit_breaker=command.circuit_breaker,
     )
     if old is not None and _same(old, row):
         return LimitStored(old, context.limits.leased(slot))
@@ -64,7 +64,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
     row = replace(row, content=min(content, row.burst * EXECUTION))
     context.limits.put(slot, key, row)
-    context.limits_eased((slot,))
+    context.limits_eased((slot, *context.limits.remove_unguarded_circuits()))
     return LimitStored(row, context.limits.leased(slot))
 
 
@@ -97,7 +97,7 @@ def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits_eased(context.limits.set_default(None))
     else:
         context.limits.delete(slot := slot_of_row(key, row))
-        context.limits_eased((slot,))
+        context.limits_eased((slot, *context.limits.remove_unguarded_circuits()))
     context.catalog.marks.note_reference_dropped()
 
 
@@ -115,8 +115,10 @@ def _check(command: command_pb2.PutLimit) -> None:
         raise InvalidField("means nothing without a rate", field="limit.burst")
     if command.weight and command.scope != limit_pb2.LIMIT_SCOPE_TENANT:
         raise InvalidField("can be set only for a tenant", field="limit.weight")
-    if not (command.concurrency or command.rate or command.weight):
-        raise InvalidField("limits nothing; set concurrency, a rate, or a tenant's weight", field="limit")
+    if not (command.concurrency or command.rate or command.weight or command.circuit_breaker):
+        raise InvalidField(
+            "limits nothing; set concurrency, a rate, a circuit breaker, or a tenant's weight", field="limit"
+        )
 
 
 def _check_name(scope: int, name: str) -> None:
@@ -127,4 +129,4 @@ def _check_name(scope: int, name: str) -> None:
 
 
 def _same(old: limit_rows.LimitRow, new: limit_rows.LimitRow) -> bool:
-    return (old.concurrency, old.rate, old.burst, old.weight) == (new.concurrency, new.rate, new.burst, new.weight)
+    return replace(old, content=new.content, at_ms=new.at_ms) == new

@@ -46,6 +46,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
     removed += old_events.forget_old(context, command.event_age_ms, limit)
     removed += _remove_full_buckets(context, limit)
+    removed += _remove_idle_circuits(context, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
@@ -66,7 +67,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
         return True
     if old_events.has_old(context, settings.event_age_ms, now_ms):
         return True
-    if any(buckets.has_full(now_ms) for buckets in context.limits.buckets):
+    if any(buckets.has_full(now_ms) for buckets in context.limits.buckets) or context.limits.circuits.expired(now_ms):
         return True
     return not context.rewind.phase and (
         reindexing.is_in_progress(context)
@@ -100,6 +101,12 @@ def _remove_full_buckets(context: ApplyContext, limit: int) -> int:
     context.limits_eased(slots)
     if slots and context.writer.delete(context.tables.meta, sweep_rows.META_AWAITS_BUCKET):
         context.catalog.marks.note_reference_dropped()
+    return len(slots)
+
+
+def _remove_idle_circuits(context: ApplyContext, limit: int) -> int:
+    circuits = context.limits.circuits
+    context.limits_eased(slots := circuits.remove(circuits.expired(context.now_ms)[:limit]))
     return len(slots)
 
 

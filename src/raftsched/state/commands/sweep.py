@@ -235,7 +235,7 @@ def _remove_schedules(context: ApplyContext, found: list[_Row], work: _Slice) ->
 
 
 def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> None:
-    removed_names, queues = [], []
+    removed_names, queues, slots = [], [], set()
     for key, value in found:
         kind, number = keys.unpack_interned_text(key)
         slot = _LIMIT_SLOTS[kind](number) if kind in _LIMIT_SLOTS else 0
@@ -246,6 +246,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> Non
             context.writer.put(context.tables.meta, sweep_rows.META_AWAITS_BUCKET, b"")
             continue
         context.catalog.remove_name(kind, number, value)
+        slots.add(slot)
         work.removed += 1
         if kind in _FILTER_KINDS:
             removed_names.append(keys.interned(kind, value.decode()))
@@ -253,6 +254,8 @@ def _remove_names(context: ApplyContext, found: list[_Row], work: _Slice) -> Non
             queues.append(value.decode())
         elif kind == keys.NAMESPACE:
             declare_tasks.forget_if_unused(context, value.decode())
+    if slots:
+        context.limits_eased(context.limits.forget_circuits(slots))
     if queues:
         context.queues.forget(queues)
         context.ready.forget_queues(queues)

@@ -124,6 +124,9 @@ def _decode(level: int, data: bytes) -> Command:
     command = Command.FromString(data)
     if level < levels.PLACEMENT:
         _clear_placement(command)
+    for put in (command.put_limit, command.ensure.put_limit) if level < levels.CIRCUITS else ():
+        if put.circuit_breaker:
+            put.circuit_breaker = False
     if level < levels.OVERLOAD_GRACE and command.HasField("tick"):
         command.tick.grace_ms = 0
     if level < levels.JOURNALS and command.check_wait.other_signals:

@@ -5,7 +5,7 @@ its interned id in the low 32. Leased executions are counted by slot in memory o
 stored leases. A rate limit is a token bucket that fills by the replicated clock, and its row stores the content.
 
 The *default limit* applies to each named tenant that has no row. Its token buckets, and those of concurrency keys, are
-in buckets.py.
+in buckets.py. The limits that failures impose are in circuits.py.
 """
 
 from __future__ import annotations
@@ -15,22 +15,21 @@ from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 from itertools import filterfalse
+from operator import invert
 
-from raftsched.model.limits import DEFAULT_LIMIT_TENANT
+from raftsched.model.limits import ALL_HANDLERS, DEFAULT_LIMIT_TENANT
 from raftsched.model.sums import add_count
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler.buckets import Buckets, Charges, Rate, rate_of
+from raftsched.state.scheduler.circuits import Circuits, flow_parts
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.jobs import key_holders
 from raftsched.store.queues import limit_rows
+from raftsched.store.queues.limit_rows import EXECUTION, content_at
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
-
-# A token bucket's content is measured in millionths of an execution, so one execution takes this many units. A rate,
-# which is stored in executions per 1,000 s, is thus also the number of units added per millisecond.
-EXECUTION = 1_000_000
 
 _QUEUE = limit_pb2.LIMIT_SCOPE_QUEUE << 32
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT << 32
@@ -40,6 +39,7 @@ _KEY = 15 << 32
 # More than any lease asks for.
 _UNLIMITED = 1 << 29
 DEFAULT_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_TENANT, DEFAULT_LIMIT_TENANT)
+ALL_HANDLERS_KEY = keys.limit(limit_pb2.LIMIT_SCOPE_HANDLER, ALL_HANDLERS)
 
 
 def queue_slot(queue: int) -> int:
@@ -64,6 +64,11 @@ def flow_slot(tenant: int, handler: int) -> int:
     return ~(handler << 32 | tenant)
 
 
+def owner_of(slot: int) -> int:
+    """Returns the slot of the limit whose circuit breaker covers a slot. For a flow, that is its handler's."""
+    return _HANDLER | flow_parts(slot)[1] if slot < 0 else slot
+
+
 def _is_of_tenant(slot: int) -> bool:
     return slot >> 32 == limit_pb2.LIMIT_SCOPE_TENANT
 
@@ -82,11 +87,6 @@ def lendable_slots(profiles: ProfileColumns) -> list[Ints]:
     """Like `slots_of` for many profiles, with a column for each scope but that of concurrency keys."""
     scopes = {"queue": _QUEUE, "tenant": _TENANT, "handler": _HANDLER}
     return [profiles[field] | scope for field, scope in scopes.items()]
-
-
-def content_at(row: limit_rows.LimitRow, now_ms: int) -> int:
-    """Returns the content of a limit's bucket at `now_ms`. After a clock rewind, `row.at_ms` may be in the future."""
-    return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))
 
 
 class Limits:
@@ -108,6 +108,11 @@ class Limits:
         # By slot: the number of LEASED and RUNNING executions. Holds no zeros.
         self._leased: dict[int, int] = {}
         self.slots: Container[int] = self._limits
+        # The slots that have a row or a tripped circuit.
+        self.limited: set[int] = set()
+        self.circuits = Circuits(writer, self.limited, self._limits)
+        # The keys of the limits that have a circuit breaker.
+        self.breakers: set[bytes] = set()
         self.leased_by_slot: Mapping[int, int] = self._leased
         # By id: the weight of each tenant that has a row.
         self.weights: dict[int, int] = {}
@@ -187,6 +192,8 @@ class Limits:
 
     def _keep(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
         self._limits[slot] = (key, row)
+        self.limited.add(slot)
+        (self.breakers.add if row.circuit_breaker else self.breakers.discard)(key)
         if _is_of_tenant(slot):
             self.weights[row.id] = row.weight
         self._names_of(slot).add(keys.pack_small_id(row.id))
@@ -196,10 +203,53 @@ class Limits:
 
     def delete(self, slot: int) -> None:
         key, row = self._limits.pop(slot)
+        self.breakers.discard(key)
+        if slot not in self.circuits.tripped:
+            self.limited.remove(slot)
         if _is_of_tenant(slot):
             del self.weights[row.id]
         self._names_of(slot).discard(keys.pack_small_id(row.id))
         self._writer.delete(self._table, key)
+
+    def has_breaker(self, slot: int) -> bool:
+        row = self.find(owner := owner_of(slot))
+        return bool(row and row.circuit_breaker) or (owner >= _HANDLER and ALL_HANDLERS_KEY in self.breakers)
+
+    def remove_unguarded_circuits(self) -> list[int]:
+        """Removes the open circuits whose breakers are gone, and returns their slots."""
+        return self.circuits.remove(filterfalse(self.has_breaker, self.circuits.open_slots()))
+
+    def open_circuits(self) -> Counter[bytes]:
+        """Counts the open circuits by the key of each limit whose breaker covers them. Any thread may call it."""
+        owners = [*map(owner_of, self.circuits.open_slots())]
+        counts = Counter(found[0] for found in map(self._limits.get, owners) if found and found[1].circuit_breaker)
+        counts[ALL_HANDLERS_KEY] = sum(owner >= _HANDLER for owner in owners)
+        return counts
+
+    def forget_circuits(self, slots: set[int]) -> list[int]:
+        """Removes the circuits and baselines of names whose ids have been freed. Returns the circuits' slots."""
+        self.circuits.remove_baselines(slots)
+        return self.circuits.remove(
+            slot
+            for slot in self.circuits.by_slot
+            if owner_of(slot) in slots or (slot < 0 and _TENANT | flow_parts(slot)[0] in slots)
+        )
+
+    def positions_by_slot(self, profiles: ProfileColumns, wanted: Mapping[int, object]) -> list[tuple[int, Ints]]:
+        """Returns those `wanted` slots of circuits that cover any of the profiles, with the profiles' positions."""
+        handlers, tenants = profiles["handler"], profiles["tenant"]
+        columns = [handlers | _HANDLER, *((profiles["queue"] | _QUEUE, tenants | _TENANT) if self.breakers else ())]
+        found = [(slot, column == slot) for column in columns for slot in sorted(wanted.keys() & column.tolist())]
+        # A flow's slot needs 65 bits, so its complement is compared instead.
+        flows = (handlers << 32 | tenants).view("u8")
+        found += [
+            (slot, flows == flows.dtype.type(~slot)) for slot in sorted(wanted.keys() & map(invert, flows.tolist()))
+        ]
+        return [(slot, is_own.nonzero()[0]) for slot, is_own in found]
+
+    def _charge_circuits(self, profiles: ProfileColumns, sign: int, now_ms: int) -> list[int]:
+        found = self.positions_by_slot(profiles, self.circuits.tripped)
+        return self.circuits.add_tokens({slot: -sign * len(own) for slot, own in found}, now_ms)
 
     def leased(self, slot: int) -> int:
         """Returns the number of LEASED and RUNNING executions. Tenants are counted only once any tenant has a limit."""
@@ -235,7 +285,14 @@ class Limits:
         return self.weights.get(tenant, default.weight if default and tenant != default.id else 1)
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
-        """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
+        """Returns how many more executions the slot admits now, or None if the slot is unlimited."""
+        configured = self.configured_capacity(slot, now_ms)
+        if (tokens := self.circuits.capacity(slot, now_ms)) is None:
+            return configured
+        return tokens if configured is None else min(tokens, configured)
+
+    def configured_capacity(self, slot: int, now_ms: int) -> int | None:
+        """Like `capacity`, without the slot's circuit."""
         if (row := self.find(slot)) is None:
             return self.default_capacity(slot, now_ms)
         if not (row.concurrency or row.rate):
@@ -265,6 +322,8 @@ class Limits:
 
         Returns None if the slot has no rate limit, or if its concurrency limit is exhausted too.
         """
+        if (token_ms := self.circuits.refill_ms(slot, now_ms, spent)) is not None:
+            return token_ms
         row = self.find(slot)
         if row is None or not row.rate or 0 < row.concurrency <= self._leased.get(slot, 0) + spent:
             return None
@@ -279,7 +338,7 @@ class Limits:
         self._charge(profiles, slots, 1, now_ms)
 
     def _charge(self, profiles: ProfileColumns, slots: Mapping[int, int], sign: int, now_ms: int) -> list[int]:
-        """Takes tokens from the buckets of the default limit and of keys, or refunds them. Returns their slots."""
+        """Takes tokens from the buckets of the default limit, keys and circuits, or refunds. Returns their slots."""
         of_tenants: dict[int, Charges] = {}
         if self.default and self.default.rate:
             rate = rate_of(self.default.rate, self.default.burst)
@@ -292,7 +351,8 @@ class Limits:
             for (key, per_1000_s), count in Counter(pairs).items():
                 of_keys.setdefault(_KEY | key, []).append((rate_of(per_1000_s), sign * count))
             self.key_buckets.charge(of_keys, now_ms)
-        return [*of_tenants, *of_keys]
+        of_circuits = self._charge_circuits(profiles, sign, now_ms) if self.circuits.tripped else ()
+        return [*of_tenants, *of_keys, *of_circuits]
 
     def _under_default(self, slots: Mapping[int, int], default: limit_rows.LimitRow) -> list[int]:
         exempt, limits = _TENANT | default.id, self._limits
@@ -370,8 +430,8 @@ class Allowance:
     def __init__(self, limits: Limits, now_ms: int) -> None:
         self._limits = limits
         self._now_ms = now_ms
-        # The slots that have a row, and the weights of the tenants among them.
-        self.limited, self.weights = limits.slots, limits.weights
+        # The slots that have a row or a tripped circuit, and the weights of the tenants that have a row.
+        self.limited, self.weights = limits.limited, limits.weights
         self.weight = limits.weight
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}

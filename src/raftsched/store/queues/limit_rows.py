@@ -3,9 +3,16 @@
 import struct
 from dataclasses import dataclass
 
-# limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | is default u16 | weight u16
+from raftsched.store.queues.circuit_rows import Circuit
+
+# A token bucket's content is measured in millionths of an execution, so one execution takes this many units. A rate,
+# which is stored in executions per 1,000 s, is thus also the number of units added per millisecond.
+EXECUTION = 1_000_000
+
+# limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | flags u16 | weight u16
 #   | content u64 (of the token bucket at at_ms, in millionths of an execution) | at_ms u64 | interned id u32
 LIMIT = struct.Struct(">IQIHHQQI")
+_IS_DEFAULT, _CIRCUIT_BREAKER = 1, 2
 
 # buckets: slot u64 -> time at which it is full u144 | time of the next token if it is empty, or 0, u80
 #   slot with id 0 -> how far the clock of that scope's buckets is ahead u224. See state/scheduler/buckets.py.
@@ -42,13 +49,30 @@ class LimitRow:
     id: int
     # Whether this is the tenants' default limit (level 4). Its `id` is that of the empty tenant, which is exempt.
     is_default: bool = False
+    circuit_breaker: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "LimitRow":
-        concurrency, rate, burst, is_default, weight, content, at_ms, number = LIMIT.unpack(value)
-        return cls(concurrency, rate, burst, weight, content, at_ms, number, bool(is_default))
+        concurrency, rate, burst, flags, weight, content, at_ms, number = LIMIT.unpack(value)
+        return cls(
+            concurrency,
+            rate,
+            burst,
+            weight,
+            content,
+            at_ms,
+            number,
+            bool(flags & _IS_DEFAULT),
+            bool(flags & _CIRCUIT_BREAKER),
+        )
 
     def pack(self) -> bytes:
+        flags = _IS_DEFAULT * self.is_default | _CIRCUIT_BREAKER * self.circuit_breaker
         return LIMIT.pack(
-            self.concurrency, self.rate, self.burst, self.is_default, self.weight, self.content, self.at_ms, self.id
+            self.concurrency, self.rate, self.burst, flags, self.weight, self.content, self.at_ms, self.id
         )
+
+
+def content_at(row: LimitRow | Circuit, now_ms: int) -> int:
+    """Returns the content of a token bucket at `now_ms`. After a clock rewind, `row.at_ms` may be in the future."""
+    return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))

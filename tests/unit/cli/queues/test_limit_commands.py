@@ -19,7 +19,14 @@ def test_a_limit_is_put_listed_and_deleted(cli: CommandLine) -> None:
         *("limit", "put", "tenant", "acme", "--concurrency", "3", "--rate", "2.5", "--burst", "9", "--weight", "4")
     )
     expected = {"scope": "TENANT", "name": "acme", "concurrency": 3, "rate_per_s": 2.5, "burst": 9, "weight": 4}
-    assert stored == {**expected, "leased": 0, "warning": "", "is_default": False}
+    assert stored == {
+        **expected,
+        "leased": 0,
+        "warning": "",
+        "is_default": False,
+        "circuit_breaker": False,
+        "open_circuits": 0,
+    }
     cli.text("limit", "put", "queue", "slow", "--concurrency", "1")
     listed = cli.document("limit", "list")
     assert stored in listed["limits"]
@@ -29,6 +36,11 @@ def test_a_limit_is_put_listed_and_deleted(cli: CommandLine) -> None:
         assert "has no limit" in cli.text("limit", "delete", "tenant", "acme")
     assert all(limit["name"] != "acme" for limit in cli.document("limit", "list")["limits"])
     cli.document("limit", "delete", "queue", "slow")
+
+
+def test_one_limit_gives_every_handler_a_circuit_breaker(cli: CommandLine) -> None:
+    assert "closed" in cli.text("limit", "put", "handler", "*", "--circuit-breaker")
+    cli.text("limit", "delete", "handler", "*")
 
 
 def test_a_limit_that_makes_no_sense_is_a_usage_error(cli: CommandLine) -> None:

@@ -299,6 +299,7 @@ class AnyCommand(AnyOrder):
             concurrency, rate = data.draw(st.sampled_from([(0, 2_000), (1, 0), (3, 5_000)]))
             weight = 2 if scope == limit_pb2.LIMIT_SCOPE_TENANT else 1
             put = command_pb2.PutLimit(scope=scope, name=name, concurrency=concurrency, rate=rate, weight=weight)
+            put.circuit_breaker = concurrency == 3
             self.node.do(put)
 
     @rule(queue=st.sampled_from(QUEUES), pauses=st.booleans())

@@ -80,6 +80,7 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
     context.suspects.unthrottle_refilled(context.now_ms)
     for buckets in context.limits.buckets:
         buckets.advance(by_ms)
+    context.limits_eased(context.limits.circuits.rewind(by_ms))
     context.now_ms = to_ms
     state.session_floor_ms = max(0, state.session_floor_ms - by_ms)
     reindexing.begin(context)

@@ -6,10 +6,17 @@ from dataclasses import replace
 import numpy as np
 
 from raftsched.model import suspicion
-from raftsched.model.retry import jittered_ms
+from raftsched.model.retry import CIRCUIT_OPEN_CLASS, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.rules.executions import attempts, completions, failures, outlier_detection, run_times
+from raftsched.state.rules.executions import (
+    attempts,
+    completions,
+    failing_handlers,
+    failures,
+    outlier_detection,
+    run_times,
+)
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
@@ -33,11 +40,29 @@ def fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], 
         failure = replace(details[at], started_ms=one.started_ms, ended_ms=one.ended_ms, error=errors[at].decode())
         failures.end_as_cancelled(context, keys.pack_id(ended.ids.item(at)), execution_row, failure)
     if others := (~is_cancelled).nonzero()[0].tolist():
-        _fail(context, ended.where(~is_cancelled), picked(errors, others), picked(details, others))
+        _fail_or_spare(context, ended.where(~is_cancelled), picked(errors, others), picked(details, others))
+
+
+def _fail_or_spare(
+    context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]
+) -> None:
+    """Records a failure under an open circuit breaker as a snooze for the job's backoff, which costs no attempt."""
+    outlier_detection.note_failures(context, ended, details)
+    is_charged = np.ones(len(ended), np.bool_)
+    for at in failing_handlers.count_failures(context, ended, details):
+        is_charged[at] = False
+        execution, one = ended.ids.item(at), rows.ExecutionRow.unpack(execution_row := ended.row(at))
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        delay_ms = max(1, failures.delay_ms(profile, execution, one.failures + 1, details[at]))
+        snooze = Failure(
+            one.started_ms, one.ended_ms, errors[at].decode(), classes=(CIRCUIT_OPEN_CLASS,), retry_after_ms=delay_ms
+        )
+        failures.snooze(context, keys.pack_id(execution), execution_row, snooze)
+    if charged := is_charged.nonzero()[0].tolist():
+        _fail(context, ended.where(is_charged), picked(errors, charged), picked(details, charged))
 
 
 def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes], details: Sequence[Failure]) -> None:
-    outlier_detection.note_failures(context, ended, details)
     began_ms = _first_began_ms(ended)
     retry_ms = _retry_ms(context, ended, details, began_ms)
     is_retried = retry_ms >= 0

@@ -1,0 +1,245 @@
+"""Decides from the outcomes of attempts when work is paced, and when a circuit breaker opens and closes.
+
+scheduler/circuits.py explains the terms. A failure counts in these circuits:
+
+* that of its *flow*, the executions of one tenant and handler;
+* that of its handler, unless the flow has tripped. It trips only on the failures of several tenants, so it catches an
+  outage that hits thousands of tenants with one job each, but ignores one tenant's bad jobs;
+* those of its queue and its tenant, if their limits have a circuit breaker. These open, but never pace.
+
+The failures of an ejected worker (outlier_detection.py) trip nothing.
+
+Example: 16 slots run jobs of 1 s, and their service goes down. After about 20 quick failures the flow trips, and starts
+16 jobs a second as before. Under a breaker it starts a probe every 1 to 15 s, and a failed probe costs no attempt.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from raftsched.model import levels
+from raftsched.model.limits import DAY_MS
+from raftsched.model.retry import CHILD_FAILED_CLASS, is_retryable
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.state.rules.executions.failures import Failure
+from raftsched.state.scheduler import baselines
+from raftsched.state.scheduler.circuits import flow_parts
+from raftsched.state.scheduler.limits import flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.store import arrays
+from raftsched.store.arrays import Mask
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.circuit_rows import Baseline, Circuit
+from raftsched.store.queues.limit_rows import EXECUTION, content_at
+from raftsched.store.queues.outlier_rows import Pool
+
+# The fewest failures that trip a circuit, and the fewest that pace a handler which has never succeeded.
+MIN_FAILURES, MIN_FAILURES_WITHOUT_SUCCESS = 10, 100
+# A success cancels this many failures, so a score grows only while more than two attempts in three fail.
+_SUCCESS_WEIGHT = 2
+# The lowest pace, per 1,000 s.
+_MIN_RATE = 100
+# The interval between probes is a quarter of the time for which the breaker has been open, within these bounds.
+MIN_PROBE_MS, MAX_PROBE_MS = 1_000, 15_000
+# Without any success, bad jobs look like an outage. After this long, probes cost attempts again, so such jobs end.
+MAX_SPARING_MS = DAY_MS
+# This many failed probes, each of an execution that had not run before, confirm an outage. One success may then be
+# luck, so the breaker closes only if another follows before as many have failed again.
+_CONFIRMING_PROBES = 3
+# A breaker that closes unconfirmed has met bad jobs. It then takes this many times as many failures to open it again,
+# so that the bad jobs use up their attempts.
+_FALSE_ALARM_FACTOR = 4
+# Workers and nodes batch their reports for less than this long.
+_REPORT_MS = 1_000
+
+
+def count_successes(context: ApplyContext, ended: ExecutionBatch) -> None:
+    """Updates the handlers' baselines, and lets circuits recover. `ended` has the records of the leases."""
+    if context.level < levels.CIRCUITS:
+        return
+    circuits, columns = context.limits.circuits, context.catalog.columns(ended["profile"])
+    if circuits.by_slot and (is_slowed := _recover(context, ended, columns)).any():
+        ended, columns = ended.where(~is_slowed), columns.take((~is_slowed).nonzero()[0])
+    if ended:
+        baselines.measure(circuits, columns["handler"], ended, context.now_ms)
+
+
+def _recover(context: ApplyContext, ended: ExecutionBatch, columns: ProfileColumns) -> Mask:
+    """Counts successes in their circuits. Returns which of them are under a tripped circuit."""
+    circuits, tokens, sessions = context.limits.circuits, ended["token"], ended["session"]
+    is_slowed, is_paced = np.zeros(len(ended), np.bool_), np.zeros(len(ended), np.bool_)
+    found = context.limits.positions_by_slot(columns, circuits.by_slot)
+    eased = [slot for slot, _ in found if slot in circuits.tripped]
+    for slot, own in found:
+        circuit = circuits.by_slot[slot]
+        if _is_clear(circuit, circuit.session_lead) and (sessions[own] != circuit.session).any():
+            # One worker has failed at what another can do.
+            circuits.remove([slot])
+            continue
+        recent = own[tokens[own] > circuit.token]
+        if circuit.rate:
+            is_slowed[own] = is_paced[recent] = True
+        if len(recent):
+            _add_successes(context, slot, len(recent), ended.records["leased_ms"].item(recent[0]))
+    if eased:
+        baselines.grow(circuits, columns["handler"][is_paced])
+        context.limits_eased(eased)
+    return is_slowed
+
+
+def _add_successes(context: ApplyContext, slot: int, count: int, leased_ms: int) -> None:
+    circuits = context.limits.circuits
+    circuit = circuits.by_slot[slot]
+    circuit.score -= _SUCCESS_WEIGHT * count
+    if circuit.opened_ms and circuit.probes >= _CONFIRMING_PROBES and count == 1:
+        circuit.is_confirmed = 1
+    elif circuit.opened_ms:
+        circuit.false_alarms = 0 if circuit.is_confirmed else circuit.false_alarms + 1
+        circuit.opened_ms = circuit.is_confirmed = 0
+        if not _took_time(context, leased_ms):
+            circuit.score = 0
+    if circuit.score <= 0:
+        circuits.remove([slot])
+        return
+    circuit.streak = circuit.probes = 0
+    if circuit.rate:
+        _set_rate(context, slot, circuit)
+        circuit.content += count * EXECUTION
+    circuits.put(slot, circuit)
+
+
+def _took_time(context: ApplyContext, leased_ms: int) -> bool:
+    """Only an attempt that took time begins a pace. Under the stopped clock of a test, a pace would stop all work."""
+    return leased_ms != context.now_ms
+
+
+def _is_clear(circuit: Circuit, lead: int) -> bool:
+    """Whether the candidate with this lead has nearly all of the circuit's failures: seven in eight."""
+    return 4 * lead >= 3 * circuit.failures
+
+
+def _vote(candidate: int, lead: int, voted: int) -> tuple[int, int]:
+    return (voted, lead + 1) if voted == candidate or not lead else (candidate, lead - 1)
+
+
+def _set_rate(context: ApplyContext, slot: int, circuit: Circuit) -> None:
+    """Gives a circuit that has tripped the rate for its state. A handler's paced flows share its baseline."""
+    circuits, now_ms = context.limits.circuits, context.now_ms
+    circuit.content, circuit.at_ms = content_at(circuit, now_ms), now_ms
+    if circuit.opened_ms:
+        circuit.rate = -(-EXECUTION // min(max((now_ms - circuit.opened_ms) // 4, MIN_PROBE_MS), MAX_PROBE_MS))
+    elif slot < 0:
+        _, handler = flow_parts(slot)
+        flows = circuits.tripped_flows.get(handler, 0) + (slot not in circuits.tripped)
+        circuit.rate = max(_MIN_RATE, baselines.rate_of(circuits.baselines[handler_slot(handler)]) // flows)
+    elif baseline := circuits.baselines.get(slot):
+        circuit.rate = max(_MIN_RATE, baselines.rate_of(baseline))
+    else:
+        # The breaker of a queue or tenant has closed.
+        circuit.rate = 0
+
+
+def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> list[int]:
+    """Counts failures whose leases have ended. Returns the positions of those that an open breaker spares."""
+    if context.level < levels.CIRCUITS:
+        return []
+    columns = context.catalog.columns(ended["profile"])
+    tally = _Tally(context, arrays.counts_by_value(columns["handler"]))
+    first_tokens = ended["token"] * ~ended.has_tail
+    leases = zip(ended["session"].tolist(), first_tokens.tolist(), ended["leased_ms"].tolist(), strict=True)
+    each = enumerate(zip(details, columns.settings(), columns["tenant"].tolist(), leases, strict=True))
+    spared = [
+        at
+        for at, (failure, settings, tenant, lease) in each
+        if _may_be_outage(settings, failure) and tally.add(settings, tenant, *lease)
+    ]
+    tally.store()
+    return spared
+
+
+def _may_be_outage(settings: Profile, failure: Failure) -> bool:
+    if failure.permanent or CHILD_FAILED_CLASS in failure.classes:
+        return False
+    permanent = settings.message.non_retryable_errors
+    return not permanent or is_retryable(failure.classes, permanent)
+
+
+class _Tally:
+    """The circuits that one batch of failures changes. `store` writes each of them once."""
+
+    def __init__(self, context: ApplyContext, ended_by_handler: dict[int, int]) -> None:
+        self._context = context
+        self._limits, self._circuits = context.limits, context.limits.circuits
+        self._ended_by_handler = ended_by_handler
+        self._changed: dict[int, Circuit] = {}
+        # By handler id: the result of `_handler`.
+        self._handlers: dict[int, tuple[Baseline, int]] = {}
+
+    def _handler(self, handler: int) -> tuple[Baseline, int]:
+        """Returns a handler's baseline, and how many failures in a row it may show although few attempts fail.
+
+        That happens because failures are reported in batches, and often sooner than the successes that began with them.
+        """
+        if handler not in self._handlers:
+            leased = self._limits.leased(slot := handler_slot(handler))
+            baseline = baselines.at_failure(self._circuits, slot, leased + self._ended_by_handler[handler])
+            self._handlers[handler] = baseline, max(leased // 2, baselines.successes_in(baseline, _REPORT_MS // 4))
+        return self._handlers[handler]
+
+    def add(self, settings: Profile, tenant: int, session: int, first_token: int, leased_ms: int) -> bool:
+        """Counts one failure, and returns whether it is spared. `first_token` is 0 if the execution has run before."""
+        now_ms, handler, tripped = self._context.now_ms, settings.handler, self._circuits.tripped
+        slots = [of_handler := handler_slot(handler), of_flow := flow_slot(tenant, handler)]
+        if self._limits.breakers:
+            slots += filter(self._limits.has_breaker, (queue_slot(settings.queue), tenant_slot(tenant)))
+        ejections = self._context.outliers.ejections.by_session.get(session)
+        is_ejected = bool(ejections and Pool(settings.source.queue, settings.source.handler) in ejections)
+        is_spared = False
+        for slot in slots:
+            circuit = self._changed.get(slot) or self._circuits.by_slot.get(slot) or Circuit()
+            if circuit.opened_ms:
+                is_spared |= now_ms - circuit.opened_ms < MAX_SPARING_MS
+                circuit.probes += first_token > circuit.token
+            elif is_ejected or (slot == of_handler and of_flow in tripped):
+                continue
+            self._changed[slot] = circuit
+            circuit.streak_ms, circuit.failed_ms = circuit.streak_ms if circuit.streak else now_ms, now_ms
+            circuit.streak += 1
+            circuit.failures += 1
+            circuit.session, circuit.session_lead = _vote(circuit.session, circuit.session_lead, session)
+            circuit.tenant, circuit.tenant_lead = _vote(circuit.tenant, circuit.tenant_lead, tenant)
+            baseline, slack = self._handler(handler)
+            # The bound lets a few successes end a pace, however long the outage was.
+            circuit.score = min(circuit.score + 1, MIN_FAILURES + slack)
+            is_of_one_tenant = slot == of_handler and _is_clear(circuit, circuit.tenant_lead)
+            if circuit.score >= MIN_FAILURES and not circuit.opened_ms and not is_of_one_tenant:
+                may_pace = slot in (of_handler, of_flow) and _took_time(self._context, leased_ms)
+                self._trip_if_due(slot, circuit, baseline, slack, may_pace=may_pace)
+        return is_spared
+
+    def _trip_if_due(self, slot: int, circuit: Circuit, baseline: Baseline, slack: int, *, may_pace: bool) -> None:
+        context, now_ms = self._context, self._context.now_ms
+        has_healthy_peer = baseline.session != circuit.session and 0 <= now_ms - baseline.at_ms < _REPORT_MS
+        if has_healthy_peer and _is_clear(circuit, circuit.session_lead):
+            return
+        if baseline.successes and now_ms - circuit.streak_ms > _REPORT_MS + 2 * baseline.run_ms:
+            # Any success would have been reported by now.
+            slack = 0
+        needed = MIN_FAILURES + slack
+        may_pace &= baseline.successes > 0 or circuit.failures >= MIN_FAILURES_WITHOUT_SUCCESS
+        if self._limits.has_breaker(slot) and circuit.streak >= needed * _FALSE_ALARM_FACTOR**circuit.false_alarms:
+            circuit.opened_ms = now_ms
+        elif circuit.rate or not may_pace or circuit.score < needed:
+            return
+        _set_rate(context, slot, circuit)
+        circuit.token, circuit.content = context.token, 0
+        self._circuits.put(slot, circuit)
+
+    def store(self) -> None:
+        for slot, circuit in self._changed.items():
+            if circuit.rate:
+                _set_rate(self._context, slot, circuit)
+            self._circuits.put(slot, circuit)
+        tripped = [slot for slot, circuit in self._changed.items() if circuit.rate]
+        self._context.limits_eased(tripped + self._circuits.remove_excess())

@@ -1,0 +1,81 @@
+"""Measures each handler's *baseline*: the rate of its successes during the time in which it had work.
+
+Idle time is left out. A handler that runs once a minute for 100 ms has a baseline of 10 a second, so a pace never
+delays work that arrives as it did before.
+"""
+
+import numpy as np
+
+from raftsched.state.scheduler.circuits import Circuits
+from raftsched.state.scheduler.limits import handler_slot
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.circuit_rows import Baseline
+
+# A baseline covers this much busy time, or this many run times if that is longer.
+_WINDOW_MS, _WINDOW_RUNS = 10_000, 4
+# With fewer successes, a handler's rate is also estimated: each of its slots is assumed to finish a job a second, or
+# as many as the latest success suggests if that is less.
+_MEASURED_SUCCESSES = 10
+# This many successes under a pace raise the baseline by one a second.
+_SUCCESSES_PER_STEP = 20
+
+
+def rate_of(baseline: Baseline) -> int:
+    """Returns the executions per 1,000 s."""
+    measured = baseline.work * 1000 // max(1, baseline.busy_ms)
+    if baseline.successes >= _MEASURED_SUCCESSES:
+        return measured
+    return max(measured, baseline.most_leased * 1_000_000 // max(1000, baseline.run_ms))
+
+
+def successes_in(baseline: Baseline, period_ms: int) -> int:
+    return baseline.work * period_ms // max(period_ms, baseline.busy_ms) // 1000
+
+
+def at_failure(circuits: Circuits, slot: int, leased: int) -> Baseline:
+    """Returns the baseline of a handler that has failed while `leased` of its executions were leased."""
+    baseline = circuits.baselines.get(slot) or Baseline()
+    if baseline.successes < _MEASURED_SUCCESSES and leased > baseline.most_leased:
+        baseline.most_leased = leased
+        circuits.put_baseline(slot, baseline)
+    return baseline
+
+
+def measure(circuits: Circuits, handlers: Ints, ended: ExecutionBatch, now_ms: int) -> None:
+    """Counts one or more successes that no circuit has slowed. `handlers` has the handler id of each."""
+    if len(handlers) == 1:
+        _add(circuits, handlers.item(), 1, ended.first("leased_ms"), ended.first("session"), now_ms)
+        return
+    order = handlers.argsort(kind="stable")
+    starts = arrays.run_starts(handlers[order])
+    firsts, counts = order[starts], arrays.run_lengths(starts, len(order))
+    columns = handlers[firsts], counts, np.minimum.reduceat(ended["leased_ms"][order], starts), ended["session"][firsts]
+    for handler, count, leased_ms, session in zip(*(column.tolist() for column in columns), strict=True):
+        _add(circuits, handler, count, leased_ms, session, now_ms)
+
+
+def _add(circuits: Circuits, handler: int, count: int, leased_ms: int, session: int, now_ms: int) -> None:
+    baseline = circuits.baselines.get(slot := handler_slot(handler)) or Baseline()
+    # After a clock rewind, both earlier times may be in the future.
+    run_ms = max(0, now_ms - leased_ms)
+    work, busy_ms = baseline.work + 1000 * count, baseline.busy_ms + min(run_ms, abs(now_ms - baseline.at_ms))
+    if busy_ms > (window_ms := max(_WINDOW_MS, _WINDOW_RUNS * run_ms)):
+        work, busy_ms = work * window_ms // busy_ms, window_ms
+    baseline.work, baseline.busy_ms, baseline.successes = work, busy_ms, baseline.successes + count
+    baseline.at_ms, baseline.session, baseline.run_ms = now_ms, session, run_ms
+    circuits.put_baseline(slot, baseline)
+
+
+def grow(circuits: Circuits, handlers: Ints) -> None:
+    """Counts successes under a pace, which say nothing about the handler's speed.
+
+    They raise its baseline slowly, so that a handler for which most attempts always fail outgrows a low one.
+    """
+    for handler, count in arrays.counts_by_value(handlers).items():
+        baseline = circuits.baselines.get(slot := handler_slot(handler)) or Baseline()
+        rate = rate_of(baseline) + count * 1000 // _SUCCESSES_PER_STEP
+        baseline.busy_ms = max(1000, baseline.busy_ms)
+        baseline.work = rate * baseline.busy_ms // 1000
+        circuits.put_baseline(slot, baseline)

@@ -1,0 +1,83 @@
+"""The layouts of circuits and of handlers' baselines, which state/scheduler/circuits.py explains."""
+
+import struct
+from dataclasses import dataclass, fields
+from operator import attrgetter
+
+# meta: META_CIRCUIT | slot i128 -> the fields of Circuit, i64 each
+META_CIRCUIT = b"circuit/"
+# meta: META_BASELINE | the handler's slot i128 -> the fields of Baseline, i64 each
+META_BASELINE = b"baseline/"
+_SLOT_BYTES = 16
+
+
+def key_of(prefix: bytes, slot: int) -> bytes:
+    return prefix + slot.to_bytes(_SLOT_BYTES, signed=True)
+
+
+def slot_of(key: bytes) -> int:
+    return int.from_bytes(key[-_SLOT_BYTES:], signed=True)
+
+
+@dataclass(slots=True)
+class Baseline:
+    """How fast a handler runs while it succeeds."""
+
+    # Recent successes in thousandths, and the time during which any of them was leased. Both decay together.
+    work: int = 0
+    busy_ms: int = 0
+    # The number of successes ever.
+    successes: int = 0
+    # The latest success: its time, its session, and the time from its lease to its report.
+    at_ms: int = 0
+    session: int = 0
+    run_ms: int = 0
+    # The most executions that were leased at a failure. It is updated only until the handler has a measured rate.
+    most_leased: int = 0
+
+    def pack(self) -> bytes:
+        return BASELINE.pack(*_baseline_values(self))
+
+
+@dataclass(slots=True)
+class Circuit:
+    """The recent failures under one slot, and the token bucket that they may have imposed on it."""
+
+    # Rises with each failure and falls with each success. The circuit is removed at 0.
+    score: int = 0
+    # The failures since the last success, and the time of the first of them.
+    streak: int = 0
+    streak_ms: int = 0
+    # The time of the latest failure.
+    failed_ms: int = 0
+    # All counted failures, and two majority votes among them (Boyer and Moore): each has a candidate and its lead.
+    failures: int = 0
+    session: int = 0
+    session_lead: int = 0
+    tenant: int = 0
+    tenant_lead: int = 0
+    # The token bucket, in the units of LimitRow. The rate is 0 until the circuit trips.
+    rate: int = 0
+    content: int = 0
+    at_ms: int = 0
+    # The fencing token at which the circuit last tripped or opened. Earlier leases prove no recovery.
+    token: int = 0
+    # When the breaker opened; 0 while it is closed.
+    opened_ms: int = 0
+    # The new executions that have failed as probes, since the breaker opened or a probe succeeded.
+    probes: int = 0
+    # 1 if the breaker has stayed open after a success, because its probes had confirmed an outage.
+    is_confirmed: int = 0
+    # How often in a row the breaker has closed without that.
+    false_alarms: int = 0
+
+    @property
+    def burst(self) -> int:
+        return max(1, self.rate // 1000)
+
+    def pack(self) -> bytes:
+        return CIRCUIT.pack(*_circuit_values(self))
+
+
+BASELINE, CIRCUIT = (struct.Struct(f">{len(fields(row))}q") for row in (Baseline, Circuit))
+_baseline_values, _circuit_values = (attrgetter(*(one.name for one in fields(row))) for row in (Baseline, Circuit))
