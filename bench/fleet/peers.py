@@ -27,7 +27,8 @@ PEERS = {
     "send-light": ("asynq", "nats"),
     "send-alone": ("asynq", "nats", "celery"),
 }
-_CLIENTS = ("github.com/hibiken/asynq@v0.26.0", "github.com/nats-io/nats.go@v1.56.0")
+ASYNQ = "github.com/hibiken/asynq@v0.26.0"
+_CLIENTS = (ASYNQ, "github.com/nats-io/nats.go@v1.56.0")
 
 
 @dataclass(frozen=True, slots=True)

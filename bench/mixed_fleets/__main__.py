@@ -1,0 +1,73 @@
+"""Puts raftsched, Celery and asynq into five situations with unlike jobs or workers, and prints a Markdown table.
+
+    python -m bench.mixed_fleets
+    python -m bench.mixed_fleets --situations outage burst --systems raftsched asynq
+
+Situations:
+* broken-worker: one worker of five fails each job at once.
+* outage: all jobs fail at once for 10 s, during a backlog.
+* urgent: short jobs of high priority meet a backlog of long jobs.
+* schedule: a schedule ticks behind a batch in which each job has its own concurrency key.
+* burst: long jobs arrive together, while all workers are idle.
+
+Each figure goes to standard error as soon as it is known. The exit code is 1 if a run gave no figure.
+"""
+
+import argparse
+import sys
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from bench.compare.packages import CannotInstall
+from bench.mixed_fleets.situations import SITUATIONS, Cells
+from bench.mixed_fleets.systems import SYSTEMS
+
+
+def parse(words: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--situations", nargs="+", choices=SITUATIONS, default=[*SITUATIONS], help="(all)")
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=[*SYSTEMS], help="(all)")
+    parser.add_argument("--scale", type=float, default=1.0, help="shrinks the situations, for a trial run (1)")
+    parser.add_argument("--data", type=Path, help="put each run's data and logs below this directory")
+    arguments = parser.parse_args(words)
+    if not 0 < arguments.scale <= 1:
+        parser.error("--scale must be above 0, and at most 1")
+    return arguments
+
+
+def measure(situation: str, system: str, scale: float, data: Path | None) -> Cells:
+    with tempfile.TemporaryDirectory(prefix="raftsched-mixed-", dir=data) as directory, ExitStack() as stack:
+        return SITUATIONS[situation](SYSTEMS[system](Path(directory), stack), scale)
+
+
+def table(rows: Mapping[str, Mapping[str, str]], systems: Sequence[str]) -> str:
+    lines = [["Situation", *(SYSTEMS[one].title for one in systems)], ["---", *["---:"] * len(systems)]]
+    lines += [[title, *(cells.get(one, "no figure") for one in systems)] for title, cells in rows.items()]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+
+
+def main(words: Sequence[str]) -> int:
+    arguments, status = parse(words), 0
+    rows: dict[str, dict[str, str]] = {}
+    for situation in arguments.situations:
+        for system in arguments.systems:
+            began_s = time.monotonic()
+            try:
+                cells = measure(situation, system, arguments.scale, arguments.data)
+            except (CannotInstall, AssertionError) as error:
+                print(f"{situation}, {system}: {error}", file=sys.stderr)
+                status = 1
+                continue
+            for title, cell in cells.items():
+                rows.setdefault(title, {})[system] = cell
+            took_s = time.monotonic() - began_s
+            print(f"{situation}, {system} ({took_s:.0f} s): {'; '.join(cells.values())}", file=sys.stderr)
+    print(table(rows, arguments.systems))
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
