@@ -272,6 +272,8 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_WORKER HealthProblemKind = 4
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
+	// A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_EJECTED HealthProblemKind = 20
 	// Jobs are being retried, or have a dead letter and no success since.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
@@ -297,6 +299,7 @@ var (
 		3:  "HEALTH_PROBLEM_KIND_CHANNEL",
 		4:  "HEALTH_PROBLEM_KIND_NO_WORKER",
 		5:  "HEALTH_PROBLEM_KIND_NO_HANDLER",
+		20: "HEALTH_PROBLEM_KIND_WORKER_EJECTED",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8:  "HEALTH_PROBLEM_KIND_ALERT",
@@ -312,6 +315,7 @@ var (
 		"HEALTH_PROBLEM_KIND_CHANNEL":               3,
 		"HEALTH_PROBLEM_KIND_NO_WORKER":             4,
 		"HEALTH_PROBLEM_KIND_NO_HANDLER":            5,
+		"HEALTH_PROBLEM_KIND_WORKER_EJECTED":        20,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
 		"HEALTH_PROBLEM_KIND_ALERT":                 8,
@@ -1620,7 +1624,9 @@ type HealthProblem struct {
 	Step         string `protobuf:"bytes,15,opt,name=step,proto3" json:"step,omitempty"`
 	Channel      string `protobuf:"bytes,16,opt,name=channel,proto3" json:"channel,omitempty"`
 	// A one-line summary of the latest error.
-	Error         string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
+	// The name of an ejected worker. Since 0.6.0.
+	Worker        string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1770,6 +1776,13 @@ func (x *HealthProblem) GetChannel() string {
 func (x *HealthProblem) GetError() string {
 	if x != nil {
 		return x.Error
+	}
+	return ""
+}
+
+func (x *HealthProblem) GetWorker() string {
+	if x != nil {
+		return x.Worker
 	}
 	return ""
 }
@@ -2074,9 +2087,12 @@ type Worker struct {
 	// contains 2 MiB of handler names.
 	Handlers []string `protobuf:"bytes,6,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// True if the worker is shutting down and is finishing its running handlers. Always false at cluster level 1.
-	Draining      bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Draining bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
+	// The handlers of which the worker gets only probes, because it fails their jobs and other workers do not. Sorted by
+	// name. Since 0.6.0.
+	EjectedHandlers []string `protobuf:"bytes,8,rep,name=ejected_handlers,json=ejectedHandlers,proto3" json:"ejected_handlers,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Worker) Reset() {
@@ -2156,6 +2172,13 @@ func (x *Worker) GetDraining() bool {
 		return x.Draining
 	}
 	return false
+}
+
+func (x *Worker) GetEjectedHandlers() []string {
+	if x != nil {
+		return x.EjectedHandlers
+	}
+	return nil
 }
 
 type StartVerificationRequest struct {
@@ -2966,7 +2989,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x0ffitting_max_age\x18\b \x01(\v2\x19.google.protobuf.DurationR\rfittingMaxAge\x12I\n" +
 	"\x13fitting_request_ids\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11fittingRequestIds\x12E\n" +
 	"\x11fitting_audit_age\x18\n" +
-	" \x01(\v2\x19.google.protobuf.DurationR\x0ffittingAuditAge\"\x92\x04\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0ffittingAuditAge\"\xaa\x04\n" +
 	"\rHealthProblem\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.raftsched.v1.HealthProblemKindR\x04kind\x12\x16\n" +
 	"\x06severe\x18\x02 \x01(\bR\x06severe\x12\x18\n" +
@@ -2988,7 +3011,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\rworkflow_name\x18\x0e \x01(\tR\fworkflowName\x12\x12\n" +
 	"\x04step\x18\x0f \x01(\tR\x04step\x12\x18\n" +
 	"\achannel\x18\x10 \x01(\tR\achannel\x12\x14\n" +
-	"\x05error\x18\x11 \x01(\tR\x05error\"N\n" +
+	"\x05error\x18\x11 \x01(\tR\x05error\x12\x16\n" +
+	"\x06worker\x18\x12 \x01(\tR\x06worker\"N\n" +
 	"\x05Alarm\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.raftsched.v1.AlarmKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xa5\x01\n" +
@@ -3012,7 +3036,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x18\n" +
-	"\aworkers\x18\x03 \x01(\rR\aworkers\"\xdb\x01\n" +
+	"\aworkers\x18\x03 \x01(\rR\aworkers\"\x86\x02\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -3021,7 +3045,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x1a\n" +
 	"\bhandlers\x18\x06 \x03(\tR\bhandlers\x12\x1a\n" +
-	"\bdraining\x18\a \x01(\bR\bdraining\"\x1a\n" +
+	"\bdraining\x18\a \x01(\bR\bdraining\x12)\n" +
+	"\x10ejected_handlers\x18\b \x03(\tR\x0fejectedHandlers\"\x1a\n" +
 	"\x18StartVerificationRequest\"1\n" +
 	"\x19StartVerificationResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x18\n" +
@@ -3098,14 +3123,15 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\xe6\x03\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\x8e\x04\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALARM\x10\x02\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_CHANNEL\x10\x03\x12!\n" +
 	"\x1dHEALTH_PROBLEM_KIND_NO_WORKER\x10\x04\x12\"\n" +
-	"\x1eHEALTH_PROBLEM_KIND_NO_HANDLER\x10\x05\x12\x1f\n" +
+	"\x1eHEALTH_PROBLEM_KIND_NO_HANDLER\x10\x05\x12&\n" +
+	"\"HEALTH_PROBLEM_KIND_WORKER_EJECTED\x10\x14\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +

@@ -50,6 +50,8 @@ class WorkerStatus:
     handlers: tuple[str, ...] = ()
     # Whether the worker is shutting down and finishing its running handlers.
     draining: bool = False
+    # The handlers of which the worker gets only probes, because it fails their jobs and other workers do not.
+    ejected_handlers: tuple[str, ...] = ()
 
 
 @frozen(kw_only=True)

@@ -37,6 +37,7 @@ class HealthProblem:
     step: str
     channel: str
     error: str
+    worker: str = ""
 
 
 @frozen(kw_only=True)

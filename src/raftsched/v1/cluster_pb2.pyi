@@ -50,6 +50,7 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_CHANNEL: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_NO_WORKER: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_NO_HANDLER: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_WORKER_EJECTED: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
@@ -120,6 +121,7 @@ HEALTH_PROBLEM_KIND_ALARM: HealthProblemKind
 HEALTH_PROBLEM_KIND_CHANNEL: HealthProblemKind
 HEALTH_PROBLEM_KIND_NO_WORKER: HealthProblemKind
 HEALTH_PROBLEM_KIND_NO_HANDLER: HealthProblemKind
+HEALTH_PROBLEM_KIND_WORKER_EJECTED: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
@@ -338,7 +340,7 @@ class DiskForecast(_message.Message):
     def __init__(self, node: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., state_bytes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., growth_bytes_per_day: _Optional[int] = ..., observed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., full_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., fitting_max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_request_ids: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fitting_audit_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class HealthProblem(_message.Message):
-    __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error")
+    __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error", "worker")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SEVERE_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
@@ -356,6 +358,7 @@ class HealthProblem(_message.Message):
     STEP_FIELD_NUMBER: _ClassVar[int]
     CHANNEL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
     kind: HealthProblemKind
     severe: bool
     summary: str
@@ -373,7 +376,8 @@ class HealthProblem(_message.Message):
     step: str
     channel: str
     error: str
-    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: bool = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    worker: str
+    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: bool = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")
@@ -426,7 +430,7 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., workers: _Optional[int] = ...) -> None: ...
 
 class Worker(_message.Message):
-    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers", "draining")
+    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers", "draining", "ejected_handlers")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -434,6 +438,7 @@ class Worker(_message.Message):
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     HANDLERS_FIELD_NUMBER: _ClassVar[int]
     DRAINING_FIELD_NUMBER: _ClassVar[int]
+    EJECTED_HANDLERS_FIELD_NUMBER: _ClassVar[int]
     session: int
     name: str
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -441,7 +446,8 @@ class Worker(_message.Message):
     expire_time: _timestamp_pb2.Timestamp
     handlers: _containers.RepeatedScalarFieldContainer[str]
     draining: bool
-    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: bool = ...) -> None: ...
+    ejected_handlers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: bool = ..., ejected_handlers: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class StartVerificationRequest(_message.Message):
     __slots__ = ()

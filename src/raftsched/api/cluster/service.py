@@ -373,5 +373,6 @@ def _worker(worker: WorkerRecord) -> cluster_pb2.Worker:
         queues=worker.row.queues,
         leased=worker.leased,
         draining=worker.row.draining,
+        ejected_handlers=worker.ejected_handlers,
         expire_time=timestamp(worker.row.expiry_ms),
     )

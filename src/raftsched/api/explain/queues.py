@@ -5,7 +5,8 @@ blocks the whole queue, the explanation samples the oldest execution of each lan
 executions that have the same priority, tenant, handler and concurrency key.
 """
 
-from raftsched.api.explain.context import ExplainContext, make_explanation
+from raftsched.api.explain.context import ExplainContext, make_explanation, reason_of
+from raftsched.api.explain.ejections import ejections_of_queue
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import lane_heads, lasting_obstacles, obstacle_kinds
 from raftsched.model.errors import QueueNotFound
@@ -22,6 +23,11 @@ def explain_queue(ctx: ExplainContext, name: str) -> list[Explanation]:
     """Returns the obstacles of the whole queue, or else one example of each kind of wait. Raises QueueNotFound."""
     if not ctx.machine.queues.exists(ctx.view, name):
         raise QueueNotFound(field="queue", queue=name)
+    found = [one for one in _explain_backlog(ctx, name) if reason_of(one) != "WORKER_EJECTED"]
+    return found + ejections_of_queue(ctx, name)
+
+
+def _explain_backlog(ctx: ExplainContext, name: str) -> list[Explanation]:
     stats = ctx.queue(name)
     backlog = (
         f"the backlog of {counted(stats.ready, 'execution')} has waited {rough_duration(stats.oldest_ready_age_ms)}"

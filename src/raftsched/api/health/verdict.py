@@ -14,10 +14,12 @@ from raftsched.api.health.nodes import node_problems
 from raftsched.api.health.schedules import schedule_problems
 from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
+from raftsched.api.health.workers import without_workers_faults, worker_problems
 from raftsched.api.ports import Core
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
+from raftsched.state.queries.ejections import ejected_workers
 from raftsched.state.queries.failing import failing_jobs
 from raftsched.state.queries.limits import limit_warning
 from raftsched.v1 import cluster_pb2, job_pb2
@@ -100,12 +102,14 @@ class HealthChecker:
     def _scan(self, now_ms: int) -> _Scan:
         machine = self._core.machine
         with self._core.store.read() as view:
-            failing = failing_jobs(view, now_ms)
+            ejected = ejected_workers(view)
+            failing = without_workers_faults(view, failing_jobs(view, now_ms), ejected)
             figures = queue_figures(view, machine.queues, now_ms)
             unserved, is_partial = unserved_problems(view, machine, figures, now_ms)
             unregistered, has_unread_reports = schedule_problems(view)
             problems = [
                 *alerting.channel_problems(view),
+                *worker_problems(view, ejected),
                 *failing_problems(view, failing),
                 *unserved,
                 *unregistered,

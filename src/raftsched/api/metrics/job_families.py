@@ -1,4 +1,4 @@
-"""Builds the Prometheus metrics of jobs, queues and limits, for `scrape.py`.
+"""Builds the Prometheus metrics of jobs, queues, workers and limits, for `scrape.py`.
 
 Each metric family has a bounded number of series. If there are more queues, limits or jobs than that, the family shows
 those that most need attention, such as the longest-waiting queues and the fullest limits.
@@ -16,6 +16,7 @@ from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.queries import cluster, stored_counts
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.queries.circuits import tripped_circuits
+from raftsched.state.queries.ejections import ejected_workers
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys
@@ -26,6 +27,7 @@ from raftsched.v1 import limit_pb2
 MAX_QUEUES = 30
 MAX_NAMESPACES = 12
 MAX_LIMITS = 15
+MAX_WORKERS = 10
 MAX_JOBS = 35
 # Only MAX_JOBS jobs get series of their own, the longest overdue first. A job is overdue once this long has passed
 # since a scheduled time without a success, so that a job that is simply running does not displace another.
@@ -114,6 +116,15 @@ def circuits(view: View, live: Limits) -> Iterator[Metric]:
     ):
         found = tripped_circuits(view, live, is_open=is_open)
         yield gauges(name, text, ["kind", "name"], {(one.scope, one.name): one.circuits for one in found})
+
+
+def workers(view: View) -> Iterator[Metric]:
+    yield gauges(
+        "worker_ejected",
+        "1 for a worker that gets only probes, because it fails jobs that other workers do not fail.",
+        ["worker"],
+        {(one.name,): 1 for one in ejected_workers(view)[:MAX_WORKERS]},
+    )
 
 
 def limits(live: Limits) -> Iterator[Metric]:

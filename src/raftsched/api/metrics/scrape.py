@@ -116,6 +116,7 @@ class Scrape:
             with self.store.read() as view:
                 return [
                     *job_families.queues(queue_figures(view, self.machine.queues, now_ms), view),
+                    *job_families.workers(view),
                     *job_families.limits(self.machine.queues.limits),
                     *job_families.circuits(view, self.machine.queues.limits),
                     *job_families.stored(view, now_ms),

@@ -219,7 +219,7 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
             (
                 (
                     one.session,
-                    f"{one.name} (draining)" if one.draining else one.name,
+                    one.name + (" (draining)" if one.draining else " (ejected)" if one.ejected_handlers else ""),
                     one.queues,
                     one.leased,
                     _until(one.expire_time, clock),

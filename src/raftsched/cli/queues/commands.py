@@ -138,6 +138,8 @@ def _queue_row(found: Queue) -> tuple[Any, ...]:
 
 def _worker_row(worker: WorkerStatus) -> tuple[Any, ...]:
     state, handlers = "draining" if worker.draining else "serving", shortened(", ".join(worker.handlers)) or "any"
+    if worker.ejected_handlers and not worker.draining:
+        state = f"ejected for {shortened(', '.join(worker.ejected_handlers))}"
     return worker.session, worker.name, state, worker.leased, worker.queues, handlers
 
 

@@ -33,6 +33,8 @@ class ExplainReason(StrEnum):
     * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
     * SIGNAL_TOO_LATE: Only in `also`: a signal came after its wait had timed out, and the handler had gone on without
       it. Since 0.5.0.
+    * WORKER_EJECTED: Only in `also`: a worker fails jobs that other workers do not fail, so it gets only probes. Since
+      0.6.0.
     * NOT_DUE: The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one
       means that the job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
@@ -82,6 +84,7 @@ class ExplainReason(StrEnum):
     MERGED = "MERGED"
     JOURNAL_WARNING = "JOURNAL_WARNING"
     SIGNAL_TOO_LATE = "SIGNAL_TOO_LATE"
+    WORKER_EJECTED = "WORKER_EJECTED"
     NOT_DUE = "NOT_DUE"
     JITTER = "JITTER"
     FIRE_BACKLOG = "FIRE_BACKLOG"

@@ -24,6 +24,7 @@ class HealthProblemKind(StrEnum):
     * CHANNEL: The latest attempt to deliver a message to an alert channel failed.
     * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
     * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
+    * WORKER_EJECTED: A worker fails jobs that other workers do not fail, so it gets only probes. Since 0.6.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
@@ -42,6 +43,7 @@ class HealthProblemKind(StrEnum):
     CHANNEL = "CHANNEL"
     NO_WORKER = "NO_WORKER"
     NO_HANDLER = "NO_HANDLER"
+    WORKER_EJECTED = "WORKER_EJECTED"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"

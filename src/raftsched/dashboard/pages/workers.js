@@ -19,6 +19,13 @@ export const workersPage = () => [
   sheet(workerList()),
 ];
 
+/** @param {Api.Worker} worker */
+function workerStatus({ draining, ejected_handlers: ejected }) {
+  if (draining || !ejected?.length) return badge(draining ? "DRAINING" : "SERVING");
+  const handlers = ejected.length > SHOWN_HANDLERS ? plural(ejected.length, "handler") : ejected.join(", ");
+  return twoLines(badge("EJECTED"), `Gets only probes of ${handlers}`);
+}
+
 /** @param {string} [queue] */
 export function workerList(queue) {
   return paged(
@@ -36,7 +43,7 @@ export function workerList(queue) {
               : handlers.join(", ") || "Any",
           "wide",
         ],
-        ["Status", ({ draining }) => badge(draining ? "DRAINING" : "SERVING")],
+        ["Status", workerStatus],
         ["Running", ({ leased }) => count(leased), "number"],
       ]),
   );

@@ -17,6 +17,7 @@ const PAGES = {
   CHANNEL: "alerts",
   NO_WORKER: "queues",
   NO_HANDLER: "queues",
+  WORKER_EJECTED: "workers",
   FAILING: "failures",
   DEAD_LETTERS: "failures",
   ALERT: "alerts",
@@ -52,6 +53,7 @@ const unknown = (reason) => notice("plain", "The cluster's health is not known",
 /** @param {Api.HealthProblem} problem */
 function problemNotice({ kind, severe, summary, next_step, since_time, may_be_older, error, ...about }) {
   const path =
+    (about.worker && "workers") ||
     (about.execution_id && `runs/${about.execution_id}`) ||
     (about.job_id && `jobs/${about.job_id}`) ||
     (about.queue && `queues/${about.queue}`) ||

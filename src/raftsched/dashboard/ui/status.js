@@ -34,6 +34,7 @@ const LOOKS = {
   CHILD_FAILED: ["bad", "cross"],
   RESULT_LOST: ["bad", "warning"],
   FAILING: ["bad", "cross"],
+  EJECTED: ["bad", "pause"],
   STOPPED: ["bad", "pause"],
   DEAD_LETTER: ["bad", "cross"],
   TIMED_OUT: ["bad", "clock"],

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.state.queries.ejections import ejected_workers
 from raftsched.store import keys, rows
 from raftsched.store.due import reading
 from raftsched.store.environment import View
@@ -40,6 +41,7 @@ class WorkerRecord:
     session: int
     row: rows.SessionRow
     leased: int
+    ejected_handlers: list[str]
 
 
 def counts(view: View) -> Counts:
@@ -106,7 +108,8 @@ def get_worker(view: View, session: int) -> WorkerRecord | None:
     value = view.get(view.tables.sessions, keys.pack_id(session))
     if value is None or not (row := rows.SessionRow.unpack(value)).open:
         return None
-    return WorkerRecord(session, row, _leased(view, session))
+    ejected = [handler for worker in ejected_workers(view, session) for handler in worker.handlers]
+    return WorkerRecord(session, row, _leased(view, session), ejected)
 
 
 def _leased(view: View, session: int) -> int:

@@ -19,8 +19,7 @@ from raftsched.store.writer import Writer
 _END = b"\xff"
 _WINDOW = struct.Struct(">4q")
 _EJECTION = struct.Struct(">10q?")
-# An ejection is confirmed only after this many failed probes.
-_CONFIRMING_PROBES = 2
+_LASTING_PROBES = 2
 
 
 class Pool(NamedTuple):
@@ -62,9 +61,14 @@ class Ejection(NamedTuple):
     others_succeed: bool = False
 
     @property
+    def is_lasting(self) -> bool:
+        """Whether several probes have failed. A briefer ejection is not shown to users."""
+        return self.failed_probes >= _LASTING_PROBES
+
+    @property
     def is_confirmed(self) -> bool:
         """Whether the worker is known to be at fault. Until then, it may be the first to meet a general outage."""
-        return self.others_succeed and self.failed_probes >= _CONFIRMING_PROBES
+        return self.others_succeed and self.is_lasting
 
 
 def write_windows(writer: Writer, session: int, pool: Pool, windows: Mapping[int, Window]) -> None:

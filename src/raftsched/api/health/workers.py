@@ -1,0 +1,49 @@
+"""Finds the health problems about ejected workers, and the failures that those workers explain."""
+
+from collections.abc import Sequence
+
+from raftsched.api.explain.context import command_with_name
+from raftsched.api.explain.ejections import REMEDY
+from raftsched.api.health.problems import first_few, problem
+from raftsched.model.phrases import sentence
+from raftsched.state.queries.ejections import EjectedWorker
+from raftsched.state.queries.failing import Failing, FailingJob
+from raftsched.state.queries.jobs import get_profile
+from raftsched.store import rows
+from raftsched.store.environment import View
+from raftsched.store.executions import shared_attempts
+from raftsched.v1.cluster_pb2 import HealthProblem
+
+
+def worker_problems(view: View, ejected: Sequence[EjectedWorker]) -> list[HealthProblem]:
+    return first_few(ejected, lambda worker: _describe(view, worker), "ejected workers", "queue workers")
+
+
+def without_workers_faults(view: View, failing: Failing, ejected: Sequence[EjectedWorker]) -> Failing:
+    """Drops the jobs whose latest failure was on a worker that is known to be at fault."""
+    faults = {(worker.name, *pool) for worker in ejected for pool, one in worker.ejections.items() if one.is_confirmed}
+
+    def is_explained(job: FailingJob) -> bool:
+        execution, execution_row = job.latest
+        profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+        attempt = next(shared_attempts.newest_first(view, execution), None)
+        return attempt is not None and (attempt.worker, profile.queue, profile.handler) in faults
+
+    return failing._replace(jobs=[job for job in failing.jobs if not is_explained(job)]) if faults else failing
+
+
+def _describe(view: View, worker: EjectedWorker) -> HealthProblem:
+    pool, first = min(worker.ejections.items(), key=lambda item: item[1].since_ms)
+    attempts = shared_attempts.newest_first(view, first.execution)
+    return problem(
+        "WORKER_EJECTED",
+        sentence(worker.describe()),
+        sentence(REMEDY),
+        command_with_name("queue workers", pool.queue),
+        since_ms=first.since_ms,
+        severe=worker.is_confirmed,
+        queue=pool.queue,
+        handler=pool.handler,
+        worker=worker.name,
+        error=next((one.error for one in attempts if one.worker == worker.name), ""),
+    )
