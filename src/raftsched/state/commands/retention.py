@@ -46,7 +46,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
     removed += old_events.forget_old(context, command.event_age_ms, limit)
     removed += _remove_full_buckets(context, limit)
-    removed += _remove_idle_circuits(context, limit)
+    _remove_idle_circuits(context, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
@@ -104,10 +104,9 @@ def _remove_full_buckets(context: ApplyContext, limit: int) -> int:
     return len(slots)
 
 
-def _remove_idle_circuits(context: ApplyContext, limit: int) -> int:
+def _remove_idle_circuits(context: ApplyContext, limit: int) -> None:
     circuits = context.limits.circuits
-    context.limits_eased(slots := circuits.remove(circuits.expired(context.now_ms)[:limit]))
-    return len(slots)
+    context.limits_eased(circuits.remove(circuits.expired(context.now_ms)[:limit]))
 
 
 def count_ever_removed(context: ApplyContext) -> int:
