@@ -898,10 +898,10 @@ type Job struct {
 	ContentType string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	// "default" when empty; 1–63 characters of [a-z0-9._-].
 	Queue string `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	// 0 (default) to 9. Higher priorities are leased first, but every tenth execution leased from a queue is taken from
-	// the lower priorities, round-robin.
+	// 0 (default) to 9. Higher priorities are leased first, but the lower priorities share a tenth of their queue's
+	// slot time.
 	Priority uint32 `protobuf:"varint,8,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Up to 100 characters. Within a priority, tenants are served by weighted round-robin; see Limit.weight.
+	// Up to 100 characters. Within a priority, tenants share the slot time by weight; see Limit.weight.
 	Tenant string `protobuf:"bytes,9,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Up to 32; keys 1–63 characters of [a-z0-9._/-], values up to 200 characters.
 	Labels map[string]string `protobuf:"bytes,10,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`

@@ -89,7 +89,7 @@ type Limit struct {
 	// The number of executions that may be leased at once after an idle period, up to 1,000,000. 0 means rate_per_s, but
 	// at least 1.
 	Burst uint32 `protobuf:"varint,5,opt,name=burst,proto3" json:"burst,omitempty"`
-	// The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served.
+	// The tenant's weight: competing tenants get slot time in proportion to their weights.
 	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Whether executions wait, with their attempts unspent, while nearly all attempts fail. A few probes find the

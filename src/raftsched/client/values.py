@@ -105,8 +105,8 @@ class JobSpec:
 
     Sharing workers:
         queue: Only workers that serve this queue run the job. Default: "default".
-        priority: 0 (the default) to 9. Higher priorities go first, but one lease in ten goes to a lower priority.
-        tenant: The party that the job runs for. Tenants of equal priority are served round-robin, and can have limits.
+        priority: 0 (the default) to 9. Higher priorities go first, but lower ones get a tenth of the slot time.
+        tenant: The party that the job runs for. Tenants of equal priority share the slot time, and can have limits.
             Default: none.
         concurrency_key, concurrency_limit: At most `concurrency_limit` executions with this key are leased or running
             at once in the namespace. A key without a limit has a limit of 1. Default: no key.
@@ -539,7 +539,7 @@ class Limit:
     rate_per_s: float
     # The number of executions that may be leased at once after an idle period; 0 without a rate limit.
     burst: int
-    # A tenant's weight in the round-robin among tenants; 0 for other scopes.
+    # A tenant's weight in the fair shares of slot time; 0 for other scopes.
     weight: int
     # The number of executions that are currently leased or running; 0 for the default limit.
     leased: int

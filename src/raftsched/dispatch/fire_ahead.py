@@ -17,6 +17,8 @@ The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
 from collections import Counter
 from collections.abc import Sequence
 
+import numpy as np
+
 from raftsched.dispatch.ports import Clock, MachineViews
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.lanes import FULL
@@ -37,6 +39,8 @@ LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
 # The sample for finding dominant lanes is the FRONT_ROWS oldest rows of this node's shards, as far as they are due in
 # the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
 DOMINANT_FRACTION, FRONT_ROWS = 0.125, 2_000
+# Concurrency keys share a flag if their ids differ by a multiple of this. Such a key's jobs merely fire in order.
+_KEY_FLAGS = 1 << 22
 
 
 class FireAhead:
@@ -58,6 +62,8 @@ class FireAhead:
         """
         # The lanes whose rows the scan leaves to the ordinary Fire.
         self._skipped: set[bytes] = set()
+        # The concurrency keys of skipped rows; see `DueLanes.keys_except`. Untouched pages take no memory.
+        self._passed_keys = np.zeros(_KEY_FLAGS, np.bool_)
         # The lanes that are skipped only because they dominate the oldest rows.
         self._dominant: set[bytes] = set()
         # The position of the next row to scan, which is the same for all shards. It is None between passes.
@@ -168,4 +174,4 @@ class FireAhead:
     def _pick(self, scanned: DueLanes) -> list[bytes]:
         lanes = set(scanned.lanes)
         self._skipped |= self._machine.full_lanes() & lanes
-        return [] if lanes <= self._skipped else scanned.keys_except(self._skipped)
+        return scanned.keys_except(self._skipped, self._passed_keys) if lanes else []

@@ -73,11 +73,11 @@ SETTINGS = (
     Setting("queue", "queue", Topic.QUEUEING,
             "Queue from which workers take the job.  [default: default]"),
     Setting("priority", "priority", Topic.QUEUEING,
-            "Higher priorities are leased first. So that lower ones do not starve, every tenth execution leased from "
-            "a queue is taken from them.  [default: 0]",
+            "Higher priorities are leased first. So that lower ones do not starve, they share a tenth of their "
+            "queue's slot time.  [default: 0]",
             bounds=(0, limits.PRIORITY_MAX), written=(0, limits.PRIORITY_MAX)),
     Setting("tenant", "tenant", Topic.QUEUEING,
-            "Owner of the job; tenants are served round-robin within a priority.",
+            "Owner of the job; the tenants of a priority share its slot time.",
             bounds=(0, limits.TENANT_MAX_LENGTH)),
     Setting("jitter", "jitter_ms", Topic.SCHEDULE,
             "Delay each run by a fixed fraction of this duration.",

@@ -179,12 +179,11 @@ CONCURRENCY_MAX = 1_000_000
 RATE_PER_S_MIN = 0.001
 RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
-# A tenant's weight is the number of its executions that are leased in one round of the round-robin. A larger weight
-# would keep other tenants waiting too long.
 # From level 4 on, the limit that is put for this tenant is the default of all named tenants.
 DEFAULT_LIMIT_TENANT = "*"
 # The name of the handler limit that gives every handler a circuit breaker.
 ALL_HANDLERS = "*"
+# A tenant's share of the slot time is in proportion to its weight. A larger one would keep others waiting too long.
 WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100

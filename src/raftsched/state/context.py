@@ -14,7 +14,12 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.earlier.components import components_at
-from raftsched.state.earlier.scheduler.migration import MigratingReadyQueue, earlier_lanes, unless_migrated
+from raftsched.state.earlier.scheduler.migration import (
+    MigratingReadyQueue,
+    earlier_lanes,
+    needs_round_robin,
+    unless_migrated,
+)
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
@@ -32,6 +37,8 @@ from raftsched.state.scheduler.occupancy import Occupancy
 from raftsched.state.scheduler.outliers import Outliers
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
+from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
@@ -82,12 +89,15 @@ class ApplyContext:
         self.limits = Limits(self.writer, self.catalog)
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
         self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)
+        pools = WorkerPools(self.sessions, self.worker_groups, self.occupancy)
+        # The slots and the slot time that queues, priorities, tenants and handlers have had.
+        self.accounts = Accounts(self.writer, self.catalog, pools, self._read_executions)
+        self._uses_round_robin = needs_round_robin(self.level, self.writer)
         # The ready queue: PENDING executions that wait for a lease.
         self.ready: ReadyQueue = self._new_ready(0)
         # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
         self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
-        for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
-            self.ready_for(suspicion).restore(records, blocks)
+        self._load_ready()
         self.outliers = Outliers(self.writer)
         self.alerts = AlertIndex(self.writer)
         self.access = AccessState.load(self.writer)
@@ -174,10 +184,27 @@ class ApplyContext:
         for ready in self.ready_queues():
             ready.flush()
         self._ready_blocks.flush(self.executions.statuses)
+        if self.accounts.table:
+            self.accounts.trim(self.now_ms, ready=self.queues.total_ready, leased=self.state.leased)
+        if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
+            self._end_round_robin()
+
+    def _end_round_robin(self) -> None:
+        """Loads the ready queues again for fair shares, as a restart would."""
+        self._uses_round_robin = False
+        self._cursors.forget_all()
+        self.ready = self._new_ready(0)
+        self.suspects.clear()
+        self._load_ready()
+
+    def _load_ready(self) -> None:
+        for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
+            self.ready_for(suspicion).restore(records, blocks)
+            self.writer.allow_preemption()
 
     def _new_ready(self, suspicion: int) -> ReadyQueue:
-        shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors
-        return unless_migrated(MigratingReadyQueue(*shared, suspicion, read=self._read_executions))
+        shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors, self.accounts, suspicion
+        return unless_migrated(MigratingReadyQueue(*shared)) if self._uses_round_robin else ReadyQueue(*shared)
 
     def _read_executions(self, ids: Ints) -> ExecutionBatch:
         return self.executions.read(ids)

@@ -72,6 +72,7 @@ from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
 from raftsched.store.queues.outlier_rows import Ejection, Pool
+from raftsched.store.queues.ready_blocks import LOWEST_RANK
 
 # Reading a malformed row raises one of these errors. The cause is corruption or a bug.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
@@ -374,6 +375,10 @@ class Machine:
         """Returns (oldest execution id, lane) for up to `most` lanes, by priority. Thread-safe."""
         ready_queues = self._context.ready, *self._context.suspects.ready_queues()
         return [head for ready in ready_queues if ready.suspicion == suspicion for head in ready.heads(queue, most)]
+
+    def first_of_key(self, priority: int, concurrency_key: int) -> int:
+        """Returns the oldest ready execution of a key and priority if others wait behind it, or 0. Thread-safe."""
+        return self._context.ready.key_queues.first_before_blocked(LOWEST_RANK - priority, concurrency_key)
 
     def ready_handlers(self, queue: str) -> Collection[str]:
         """Returns the handlers that have ready executions in a queue. Thread-safe."""

@@ -143,6 +143,7 @@ class Tables:
     key_holders: lmdb._Database
     replayable_keys: lmdb._Database
     execution_values: lmdb._Database
+    share_accounts: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

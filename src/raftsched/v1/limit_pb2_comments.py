@@ -9,7 +9,7 @@ COMMENTS = {
     'raftsched.v1.Limit.concurrency': 'The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.',
     'raftsched.v1.Limit.rate_per_s': 'The average number of executions leased per second: 0.001–1,000,000, in steps of 0.001; unlimited when 0. In any k seconds, at most burst + k × rate_per_s are leased.',
     'raftsched.v1.Limit.burst': 'The number of executions that may be leased at once after an idle period, up to 1,000,000. 0 means rate_per_s, but at least 1.',
-    'raftsched.v1.Limit.weight': "The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served. 1–100; 1 when 0. Only for the scope TENANT.",
+    'raftsched.v1.Limit.weight': "The tenant's weight: competing tenants get slot time in proportion to their weights. 1–100; 1 when 0. Only for the scope TENANT.",
     'raftsched.v1.Limit.circuit_breaker': 'Whether executions wait, with their attempts unspent, while nearly all attempts fail. A few probes find the recovery. The handler "*", which takes no other option, sets this for every handler. Since 0.6.0.',
     'raftsched.v1.Limit.leased': 'Output only. The number of current leases that count against the limit; 0 for the default limit.',
     'raftsched.v1.Limit.warning': 'Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.',

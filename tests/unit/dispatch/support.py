@@ -110,7 +110,7 @@ class Views:
         return min(until_ms, self.job_due_ms or until_ms)
 
     def scan_due(self, _shards: Sequence[int], _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
-        return DueLanes(ranges.NO_ENTRIES, [], None)
+        return DueLanes(ranges.NO_ENTRIES, [], None, ranges.NO_ENTRIES.jobs)
 
     def full_lanes(self) -> set[bytes]:
         return set()

@@ -20,7 +20,7 @@ from raftsched.state.scheduler import lanes
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.dispatch.support import ManualClock
-from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, START_MS, Node
+from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, START_MS, Node, create_command
 
 FULL = 100
 FIRE_LIMIT = 50
@@ -339,3 +339,15 @@ def test_within_a_lane_the_older_second_goes_first(
             newest[row.profile] = row.scheduled_for_ms // 1_000
         node.check()
         node.machine.close()
+
+
+def test_a_job_passes_a_batch_with_a_key_for_each_job_unless_it_shares_a_key(node: Node) -> None:
+    node.batch(*[create_command(1, due_ms=START_MS, concurrency_key=f"k{n}", concurrency_limit=1) for n in range(500)])
+    later = {"due_ms": START_MS + 1_000, "handler": "other", "concurrency_limit": 1}
+    (sharing,), (free,) = node.create(concurrency_key="k499", **later), node.create(concurrency_key="own", **later)
+    looped = LoopedMachine(node)
+    looped.advance(1_000)
+    looped.steps_until_fired(free)
+    assert not node.job(500).last_execution
+    looped.run_dry()
+    assert node.job(500).last_execution < node.job(sharing).last_execution

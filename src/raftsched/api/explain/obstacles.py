@@ -55,7 +55,17 @@ def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -
         company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
         summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
         found.append(make_explanation("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
-    return found or [_explain_ordinary_wait(ctx, profile, subject)]
+    return found or _behind_in_key(ctx, profile, subject) or [_explain_ordinary_wait(ctx, profile, subject)]
+
+
+def _behind_in_key(ctx: ExplainContext, profile: Profile, subject: str) -> list[Explanation]:
+    """Explains an execution without obstacles whose free concurrency key is kept for an older one that has some."""
+    first = ctx.machine.first_of_key(profile.message.priority, profile.concurrency_key)
+    if not first or (record := get_execution(ctx.view, first)) is None:
+        return []
+    key = profile.message.concurrency_key
+    behind = f"{subject} for the concurrency key {key} behind execution {first}, which waits"
+    return obstacles(ctx, ctx.profile(record.row.profile), behind, record.row.payload_bytes)
 
 
 def obstacles(ctx: ExplainContext, profile: Profile, subject: str, payload_bytes: int = 0) -> list[Explanation]:
@@ -263,7 +273,7 @@ def _explain_ordinary_wait(ctx: ExplainContext, profile: Profile, subject: str) 
         has_unfired = stats.ready > ctx.machine.queues.stats(settings.queue, ctx.now_ms).ready
         amount = ("at least " if has_unfired or len(heads) == _MAX_LANES else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
-        remedy = "add workers, or wait: lower priorities get one lease in ten"
+        remedy = "add workers, or wait: lower priorities get a tenth of the slot time"
         return make_explanation(
             "HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MAX_BLOCKING]
         )

@@ -1,7 +1,7 @@
 """LimitService: creates, lists and deletes limits.
 
 A limit caps the concurrency or the rate at which the executions of one queue, tenant or handler are leased. A tenant's
-limit can also set its weight in the round-robin between tenants. The state machine enforces the limits.
+limit can also set its weight in the fair shares of tenants. The state machine enforces the limits.
 """
 
 from typing import cast

@@ -49,7 +49,7 @@ def limit() -> None:
     "--weight",
     type=WholeNumber(1, 100),
     metavar="N",
-    help="A tenant's weight in the round-robin among tenants, 1 to 100.  [default: 1]",
+    help="A tenant's weight in the fair shares of slot time, 1 to 100.  [default: 1]",
 )
 @click.option(
     "--circuit-breaker",

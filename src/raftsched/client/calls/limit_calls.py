@@ -35,7 +35,7 @@ class LimitCalls(ClientPart):
                 limit.
             burst: The maximum number of executions leased at once after an idle period. Default: the rate, but at least
                 1.
-            weight: For a tenant, the number of executions that it gets in each round of the round-robin among tenants,
+            weight: For a tenant, the size of its share of the slot time in relation to those of other tenants,
                 1 to 100. Default: 1.
             circuit_breaker: Whether executions wait, with their attempts unspent, while nearly all attempts fail. The
                 handler "*" sets this for every handler.

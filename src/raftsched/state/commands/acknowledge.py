@@ -53,7 +53,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         )
         returned = leased.changed(started_ms=started_ms, ended_ms=ended_ms)
         results = _stored_results(blocks, reported)
-        lease_blocks.end(context, leased)
+        lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
         outlier_detection.note_successes(context, leased)
         failing_handlers.count_successes(context, leased)
         returning.succeed_or_suspend(context, returned, results and id_columns.picked(results, positions.tolist()))
@@ -85,6 +85,7 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
         reported_ms = arrays.ints(times_ms).repeat([len(one.executions) // keys.ID_BYTES for one in blocks])[positions]
         started_ms, _ = run_times.bounded_each(context, leased["leased_ms"], reported_ms, reported_ms)
         context.executions.write(leased.changed(status=ExecutionState.RUNNING, started_ms=started_ms))
+        context.accounts.count_running(leased)
     return Acknowledged(stale)
 
 

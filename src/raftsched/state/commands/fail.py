@@ -85,10 +85,10 @@ def _have_failed_already(found: ExecutionBatch) -> Mask:
 
 
 def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:
-    lease_blocks.end(context, leased)
     started_ms, ended_ms = run_times.bounded_each(
         context, leased["leased_ms"], arrays.ints(report.started_ms)[positions], arrays.ints(report.ended_ms)[positions]
     )
+    lease_blocks.end(context, leased, run_times.lengths_ms(leased, started_ms, ended_ms))
     is_snooze = np.array(report.snoozes)[positions]
     for at in is_snooze.nonzero()[0].tolist():
         detail, error = report.details[positions[at]], report.errors[positions[at]].decode()

@@ -43,6 +43,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if command.ahead:
         taken, more = due.take_named(context, command.ahead), False
     else:
+        shards = due.shards_to_fire(context, shards)
         taken, more = due.take_arrays(context, shards, min(command.limit, MAX_FIRED))
     count = len(taken.jobs) + len(taken.retries)
     if len(taken.retries):

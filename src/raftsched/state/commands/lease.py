@@ -141,7 +141,9 @@ class _Leasing:
                 and pool in ejections
                 and ejections[pool].probe_ms <= context.now_ms
             ):
-                taken = take_probe(context, ids[pool.queue], ejected_offers.only(handlers, probe), ejections[pool])
+                taken = take_probe(
+                    context, session, ids[pool.queue], ejected_offers.only(handlers, probe), ejections[pool]
+                )
                 if taken and (taken := _startable(context, taken)):
                     self._grant(taken, arrays.ints([at]), measure(context, taken, 0).progress)
                     context.outliers.note_probe(session, pool, context.now_ms)
@@ -189,7 +191,7 @@ class _Leasing:
             measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
             return measured, allocate(shares, measured.sizes[: measured.fitting])
 
-        while (selection := ready.select(queues, limit, handlers)).parts:
+        while (selection := ready.select(queues, limit, handlers, shares[0].session)).parts:
             measured, owners = allocated(selection.ids())
             if not handlers.takes_large and _separate_large(context, ready, selection, measured.found):
                 if budget.is_spent:
@@ -248,10 +250,14 @@ class _Leasing:
             ended_ms=0,
         )
         context.executions.write(leased)
+        context.accounts.count_leased(leased)
         by_block = taken.take(owners.argsort(kind="stable")) if len(blocks) > 1 else taken
         self.leases.update(zip(served.tolist(), grant(context, by_block, blocks, progress), strict=False))
         for block in blocks if self._pooling == command_pb2.POOLING_POOLED else ():
             context.occupancy.note_pooled(block.session, block.token, block.part.stop - block.part.start)
+        for ready in context.ready_queues():
+            if ready.key_queues:
+                ready.key_queues.review(context.catalog.columns(taken["profile"])["concurrency_key"].tolist())
         self.served.update(served.tolist())
         self._left -= len(taken)
 

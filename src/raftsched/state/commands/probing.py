@@ -15,10 +15,12 @@ from raftsched.store.queues.outlier_rows import Ejection
 _CANDIDATES = 256
 
 
-def take_probe(context: ApplyContext, queue: int, handlers: HandlerSet, ejection: Ejection) -> ExecutionBatch | None:
+def take_probe(
+    context: ApplyContext, session: int, queue: int, handlers: HandlerSet, ejection: Ejection
+) -> ExecutionBatch | None:
     """Removes a probe from the ready queue: one of the executions that have failed least. Tenants take turns."""
     ready = context.ready
-    if not (selection := ready.select([queue], _CANDIDATES, handlers)).parts:
+    if not (selection := ready.select([queue], _CANDIDATES, handlers, session)).parts:
         return None
     found = context.executions.read(selection.ids_by_turn())
     ready.put_back(selection, found["profile"])

@@ -134,6 +134,7 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
         context.worker_groups.accept_large_payloads(command.session)
     if command.session in context.sessions and pool:
         context.occupancy.set_pool(command.session, pool)
+        context.accounts.pools.join(command.session)
     return Done()
 
 
@@ -219,6 +220,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     outlier_detection.on_session_end(context, session)
     context.worker_groups.end(session)
     context.occupancy.end(session)
+    context.accounts.pools.leave(session)
     declare_tasks.withdraw(context, session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))

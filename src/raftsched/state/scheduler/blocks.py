@@ -62,13 +62,18 @@ class ReadyBlocks:
         self._sparse: set[int] = set()
 
     def load(self, statuses: Statuses) -> Iterator[tuple[int, Records, Ints]]:
-        """Reads the ready blocks. Yields their live records in parts, as (suspicion, records, handle of each)."""
+        """Reads the ready blocks. Yields their live records in parts, as (suspicion, records, handle of each).
+
+        A second call yields the records again, and changes nothing.
+        """
         heads, records, places = read_live(self._writer, statuses)
         queues = records["queue"][arrays.last_positions(places)].tolist()
         if len(queues) != len(heads):
             raise ImpossibleState("a block of the ready queue has no PENDING execution")
         each = zip(heads, queues, np.bincount(places).tolist(), strict=True)
-        handles = arrays.ints([self._register(head, queue, live) for head, queue, live in each])
+        for head, queue, live in () if self._blocks else each:
+            self._register(head, queue, live)
+        handles = arrays.ints([head.number & _HANDLE_MASK for head in heads])
         suspicions = arrays.ints([head.suspicion for head in heads])
         for start in range(0, len(records), _LOADED_AT_ONCE):
             part = places[start : start + _LOADED_AT_ONCE]

@@ -1,4 +1,6 @@
-"""Keeps the position of each round-robin, so that a lease continues where the previous one stopped.
+"""Keeps the position of each window of tenants (candidates.py), so that a lease continues after the previous one.
+
+Levels 4 and 5 keep the positions of their round-robins here; see state/earlier/round_robin/.
 
 A cursor exists only while its queue, priority or tenant queue has ready executions. Changed cursors are written once
 for each commit, so one that comes and goes in between is never written.
@@ -14,20 +16,15 @@ from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
 from raftsched.store.queues.ready_blocks import CURSOR_BYTES, CURSOR_KEY
 from raftsched.store.writer import Writer
 
-# What a round-robin runs over, as (suspicion, queue id, rank). With the rank of a priority, it is that priority's
+# What a cursor runs over, as (suspicion, queue id, rank). With the rank of a priority, it is that priority's
 # tenants and their lanes. With WHOLE_QUEUE, it is the queue's priorities.
 Scope = tuple[int, int, int]
 WHOLE_QUEUE = 0
 # A worker group is identified by the digest of its handlers. The groups that can run everything in a scope use this
 # value instead, and so share their cursors.
 SHARED = bytes(DIGEST_BYTES)
-# Within a scope and a worker group, each cursor is stored under a number, its *owner*. In the scope of a priority:
-# * a tenant's id: the lane of that tenant that was served last.
-# * LAST: the tenant that was served last.
-# * USED: how many executions of its quantum that tenant has had; 0 if its turn is over.
-# In the scope WHOLE_QUEUE:
-# * LAST: the rank of the lower priority that was served last.
-# * USED: how many executions the highest priority has had since then.
+# Within a scope and a worker group, each cursor is stored under a number, its *owner*.
+# That is a tenant's id, or one of these.
 LAST, USED = -1, -2
 # The cursors of a worker group without sessions are deleted at once only if there are at most this many, which bounds a
 # command's work. Otherwise each is deleted when its tenant queue runs empty.
@@ -73,6 +70,10 @@ class Cursors:
     def forget(self, scope: Scope) -> None:
         for group, cursors in self._cursors.pop(scope, {}).items():
             self._changed(scope, group, cursors)
+
+    def forget_all(self) -> None:
+        for scope in [*self._cursors]:
+            self.forget(scope)
 
     def _changed(self, scope: Scope, group: bytes, owners: Collection[int]) -> None:
         if owners:

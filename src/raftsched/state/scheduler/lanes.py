@@ -2,7 +2,8 @@
 
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
 consists of handler, namespace, concurrency limit, rate and concurrency key, with 32 bits each. Lanes that differ only
-in the key are of one *lane group*, whose id is the first four of these fields.
+in the key are of one *lane group*, whose id is the first four of these fields. The last three are 0 from level 6 on,
+apart from the flag LARGE_LANE, because keys then have queues of their own (key_queues.py).
 """
 
 import struct
@@ -31,7 +32,7 @@ _GROUP = struct.Struct(">IIII")
 # An execution in a lane, with the handle of the stored ready block that lists it. Packed entries compare like their
 # ids.
 ENTRY = np.dtype([("execution", ">i8"), ("block", ">u4")])
-ENTRY_BYTES = ENTRY.itemsize
+ENTRY_BYTES, _ID_BYTES = ENTRY.itemsize, ENTRY["execution"].itemsize
 # Packed entries. A short lane is `bytes`, which takes less memory. One that grows beyond SHORT_BYTES becomes a
 # `bytearray`, which grows at its end and shrinks at its front without being copied.
 Entries = bytes | bytearray
@@ -110,7 +111,7 @@ def divide(records: Records, blocks: Ints | int) -> Iterator[Runs]:
 
 def oldest(entries: Entries) -> int:
     """Returns the id of the first execution, or 0 if there is none."""
-    return int.from_bytes(entries[: ENTRY["execution"].itemsize])
+    return int.from_bytes(entries[:_ID_BYTES])
 
 
 def contains(entries: Entries, execution: int) -> bool:
@@ -118,25 +119,34 @@ def contains(entries: Entries, execution: int) -> bool:
     return oldest(entries[start : start + ENTRY_BYTES]) == execution
 
 
-def merged(entries: Entries, more: bytes) -> Entries:
-    """Returns the lane with further entries, each at the place of its id. A long lane is changed in place."""
-    start, stop = _affected_range(entries, more)
+def merged(entries: Entries, more: bytes, dtype: np.dtype[np.void] = ENTRY) -> Entries:
+    """Returns the lane with further entries, each at the place of its id. A long lane is changed in place.
+
+    Another `dtype` must begin like ENTRY.
+    """
+    if entries[-dtype.itemsize :] < more:
+        return _replaced(entries, len(entries), len(entries), more)
+    start, stop = _affected_range(entries, more, dtype.itemsize)
     if start < stop:
-        more = np.sort(np.frombuffer(more + entries[start:stop], f"S{ENTRY_BYTES}"), kind="stable").tobytes()
+        affected, added = (np.frombuffer(part, f"S{dtype.itemsize}") for part in (entries[start:stop], more))
+        more = np.insert(affected, affected.searchsorted(added), added).tobytes()
     return _replaced(entries, start, stop, more)
 
 
-def without(entries: Entries, unwanted: bytes) -> tuple[Entries, bytes]:
+def without(entries: Entries, unwanted: bytes, dtype: np.dtype[np.void] = ENTRY) -> tuple[Entries, bytes]:
     """Returns the lane without the executions of `unwanted`, and the entries that it had for them.
 
     A long lane is changed in place. Raises ImpossibleState if it lacks one of them.
     """
-    start, stop = _affected_range(entries, unwanted)
-    if stop - start == len(unwanted) == ENTRY_BYTES:
+    if len(unwanted) == dtype.itemsize and entries[:_ID_BYTES] == unwanted[:_ID_BYTES]:
+        start, stop = 0, dtype.itemsize
+    else:
+        start, stop = _affected_range(entries, unwanted, dtype.itemsize)
+    if stop - start == len(unwanted) == dtype.itemsize:
         kept, removed = b"", bytes(entries[start:stop])
     else:
-        affected = np.frombuffer(entries[start:stop], ENTRY)
-        ids, gone = arrays.ints(affected["execution"]), arrays.ints(np.frombuffer(unwanted, ENTRY)["execution"])
+        affected = np.frombuffer(entries[start:stop], dtype)
+        ids, gone = arrays.ints(affected["execution"]), arrays.ints(np.frombuffer(unwanted, dtype)["execution"])
         is_gone = gone[gone.searchsorted(ids)] == ids
         kept, removed = affected.compress(~is_gone).tobytes(), affected.compress(is_gone).tobytes()
     if len(removed) != len(unwanted):
@@ -144,18 +154,17 @@ def without(entries: Entries, unwanted: bytes) -> tuple[Entries, bytes]:
     return _replaced(entries, start, stop, kept), removed
 
 
-def _affected_range(entries: Entries, others: bytes) -> tuple[int, int]:
+def _affected_range(entries: Entries, others: bytes, size: int) -> tuple[int, int]:
     """Returns the byte range of the entries whose ids lie between the first and the last id of `others`, inclusive."""
-    return _offset(entries, oldest(others)), _offset(entries, oldest(others[-ENTRY_BYTES:]) + 1)
+    return _offset(entries, oldest(others), size), _offset(entries, oldest(others[-size:]) + 1, size)
 
 
-def _offset(entries: Entries, execution: int) -> int:
+def _offset(entries: Entries, execution: int, size: int = ENTRY_BYTES) -> int:
     """Returns the offset of the first entry with this id or a higher one."""
-    wanted = execution.to_bytes(ENTRY["execution"].itemsize)
+    wanted = execution.to_bytes(_ID_BYTES)
     if wanted <= entries:
         return 0
-    offsets = range(0, len(entries), ENTRY_BYTES)
-    return ENTRY_BYTES * bisect_left(offsets, True, key=lambda at: wanted <= entries[at : at + ENTRY_BYTES])
+    return size * bisect_left(range(0, len(entries), size), True, key=lambda at: wanted <= entries[at : at + size])
 
 
 def _replaced(entries: Entries, start: int, stop: int, part: bytes) -> Entries:

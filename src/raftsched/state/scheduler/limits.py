@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import copy
 from collections import Counter
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import filterfalse
 from operator import invert
@@ -57,6 +57,11 @@ def handler_slot(handler: int) -> int:
 
 def key_slot(concurrency_key: int) -> int:
     return _KEY | concurrency_key
+
+
+def keys_among(slots: Iterable[int]) -> list[int]:
+    """Returns the concurrency keys that any of these slots stand for."""
+    return [slot - _KEY for slot in slots if slot > _KEY]
 
 
 def flow_slot(tenant: int, handler: int) -> int:
@@ -429,10 +434,12 @@ class Allowance:
 
     def __init__(self, limits: Limits, now_ms: int) -> None:
         self._limits = limits
-        self._now_ms = now_ms
+        self.now_ms = now_ms
         # The slots that have a row or a tripped circuit, and the weights of the tenants that have a row.
         self.limited, self.weights = limits.limited, limits.weights
         self.weight = limits.weight
+        # The ids of the handlers for which a `flow_slot` is in `limited`.
+        self.paced_handlers = limits.circuits.tripped_flows
         # By slot: how many executions the lease has taken so far, and the capacity before it.
         self.spent: dict[int, int] = {}
         self._capacities: dict[int, int] = {}
@@ -447,13 +454,19 @@ class Allowance:
         """Returns how many more executions the limit of a queue, tenant or handler admits."""
         if (capacity := self._capacities.get(slot)) is None:
             if slot in self.limited:
-                capacity = self._limits.capacity(slot, self._now_ms)
+                capacity = self._limits.capacity(slot, self.now_ms)
             elif slot in self._limits.tenant_buckets.empty:
                 capacity = 0
             else:
-                capacity = self._limits.default_capacity(slot, self._now_ms)
+                capacity = self._limits.default_capacity(slot, self.now_ms)
             capacity = self._capacities[slot] = _UNLIMITED if capacity is None else capacity
         return capacity - self.spent.get(slot, 0)
+
+    def is_bound_by_concurrency(self, slot: int) -> bool:
+        """Whether a concurrency limit, and not a rate, decides the result of `left`."""
+        row = self._limits.find(slot) or self._limits.default_for(slot)
+        used = self._limits.leased(slot) + self.spent.get(slot, 0)
+        return row is not None and 0 < row.concurrency <= used + self.left(slot)
 
     def key_left(self, concurrency_key: int, concurrency_limit: int, rate: Rate | None) -> int:
         """Returns how many more executions a key admits, for jobs with this limit and rate. It may be negative."""
@@ -468,15 +481,15 @@ class Allowance:
 
     def _tokens_left(self, slot: int, rate: Rate) -> int:
         buckets, charges = self._limits.key_buckets, self._tokens.get(slot, {}).items()
-        if not (tokens := buckets.tokens(slot, rate, self._now_ms, charges)):
-            self.key_refills_ms[slot] = buckets.refill_ms(slot, self._now_ms, charges)
+        if not (tokens := buckets.tokens(slot, rate, self.now_ms, charges)):
+            self.key_refills_ms[slot] = buckets.refill_ms(slot, self.now_ms, charges)
         return tokens
 
     def default_refill_ms(self, slot: int) -> int | None:
         """Returns `Buckets.refill_ms` for a tenant without a row."""
         row = self._limits.default
         charges = [(rate_of(row.rate, row.burst), self.spent.get(slot, 0))] if row and row.rate else []
-        return self._limits.tenant_buckets.refill_ms(slot, self._now_ms, charges)
+        return self._limits.tenant_buckets.refill_ms(slot, self.now_ms, charges)
 
     def spend(self, slot: int, count: int) -> int:
         """Returns the new result of `left`, if that has been called for the slot."""
@@ -484,4 +497,4 @@ class Allowance:
         return self._capacities.get(slot, _UNLIMITED) - spent
 
     def refill_ms(self, slot: int) -> int | None:
-        return self._limits.refill_ms(slot, self._now_ms, self.spent.get(slot, 0))
+        return self._limits.refill_ms(slot, self.now_ms, self.spent.get(slot, 0))

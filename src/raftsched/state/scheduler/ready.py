@@ -12,20 +12,30 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import BORROWS
 from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
 from raftsched.state.memory.profile_columns import ProfileColumns
-from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler import key_queues, lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.buckets import rate_of
-from raftsched.state.scheduler.cursors import LAST, SHARED, USED, WHOLE_QUEUE, Cursors
+from raftsched.state.scheduler.cursors import LAST, USED, WHOLE_QUEUE, Cursors
+from raftsched.state.scheduler.key_queues import KeyQueues
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Runs
-from raftsched.state.scheduler.limits import Allowance, Limits, handler_slot, key_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.limits import (
+    Allowance,
+    Limits,
+    handler_slot,
+    key_slot,
+    keys_among,
+    queue_slot,
+    tenant_slot,
+)
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.round_robin import Turns, take_by_priority
 from raftsched.state.scheduler.selection import Selection
-from raftsched.state.scheduler.tenant_queues import ByKey, LaneGroup, TenantQueue, TenantQueues
+from raftsched.state.scheduler.selector import Selector
+from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Throttles, Waiter
 from raftsched.store import arrays, keys
-from raftsched.store.arrays import Ints, Records
+from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_blocks import LARGE_LANE, LOWEST_RANK
 from raftsched.store.writer import Writer
@@ -36,17 +46,26 @@ class ReadyQueue:
 
     Commands change it on the core thread. A lease calls `select`, and then either `take` or `put_back`.
 
-    Invariant: between commands, the lanes have exactly the live records of the stored ready blocks with this suspicion.
+    Invariant: between commands, the lanes and `key_queues` together have exactly the live records of the stored ready
+    blocks with this suspicion. An execution is in both if its concurrency key admits it.
     """
 
     def __init__(
-        self, writer: Writer, catalog: Catalog, queues: Queues, blocks: ReadyBlocks, cursors: Cursors, suspicion: int
+        self,
+        writer: Writer,
+        catalog: Catalog,
+        queues: Queues,
+        blocks: ReadyBlocks,
+        cursors: Cursors,
+        accounts: Accounts,
+        suspicion: int,
     ) -> None:
         self._writer = writer
         self._catalog = catalog
         self._stats = queues
         self._blocks = blocks
-        self._cursors = cursors
+        self.cursors = cursors
+        self.accounts = accounts
         self.suspicion = suspicion
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
@@ -55,7 +74,7 @@ class ReadyQueue:
         # and only decide when the lease planner proposes.
         self._default_throttles, self._key_throttles = Throttles(), Throttles()
         self._all_throttles = self._throttles, self._default_throttles, self._key_throttles
-        self._throttled_by_key: ByKey = {}
+        self.key_queues = KeyQueues(catalog.handler_name)
         # The lanes with at least `lanes.FULL` executions.
         self._full: set[tuple[TenantQueue, int]] = set()
         # The number of ready executions by queue name, which may be 0. Other threads must copy it before iterating it.
@@ -130,50 +149,87 @@ class ReadyQueue:
         if self._arriving:
             arriving, self._arriving = self._arriving, {}
             self.add(arrays.ints(list(arriving)), arrays.ints(list(arriving.values())))
+        if self.key_queues.has_changed:
+            self._admit(self._key_capacity)
 
     def _remove_leaving(self) -> None:
         if not self._leaving:
             return
         leaving, self._leaving = self._leaving, {}
         columns = self._catalog.columns(arrays.ints(list(leaving.values())))
-        for runs in lanes.divide(self._records_of(arrays.ints(list(leaving)), columns), 0):
+        keyless, keyed, _ = self._split(self._records_of(arrays.ints(list(leaving)), columns))
+        for queue, rank, entries in self._leave_lanes(keyless):
+            self._release(queue, rank, entries)
+        if len(keyed):
+            waiters = self.key_queues.remove(keyed)
+            self._admit(self._key_capacity)
+            for queue, rank, own in key_queues.entries_by_priority(waiters):
+                self._release(queue, rank, own.tobytes())
+
+    def _split(self, records: Records) -> tuple[Records, Records, Mask | None]:
+        """Returns the records for the lanes, those for the key queues, and the mask of the latter if there are any."""
+        if not np.count_nonzero(has_key := records["concurrency_key"] != 0):
+            return records, records[:0], None
+        return records.compress(~has_key), records.compress(has_key), has_key
+
+    def _enter(self, records: Records, blocks: Ints | int) -> None:
+        keyless, keyed, has_key = self._split(records)
+        if has_key is not None:
+            blocks = np.broadcast_to(blocks, len(records))
+            self.key_queues.add(keyed, blocks[has_key])
+            self._admit(self._key_capacity)
+            blocks = blocks[~has_key]
+        self._enter_lanes(keyless, blocks)
+
+    def _enter_lanes(self, records: Records, blocks: Ints | int) -> None:
+        for runs in lanes.divide(records, blocks) if len(records) else ():
+            priorities = self._queues.setdefault(runs.queue, {})
+            if (ready := priorities.get(runs.rank)) is None:
+                ready = priorities[runs.rank] = self._new_priority(runs.queue)
+            ready.add(runs)
+            self._throttle_empty(ready, runs)
+
+    def _leave_lanes(self, records: Records) -> Iterator[tuple[int, int, bytes]]:
+        """Yields (queue, rank, entries) while it removes the records' executions from their lanes."""
+        for runs in lanes.divide(records, 0) if len(records) else ():
             if (ready := self._queues.get(runs.queue, {}).get(runs.rank)) is None:
                 raise ImpossibleState("an execution is PENDING but not in the ready queue")
             entries = b"".join(map(ready.remove, runs.tenants, runs.lane_ids(), runs.entries))
             emptied = {tenant for tenant in runs.tenants if tenant not in ready.tenants}
-            self._cursors.forget_tenants((self.suspicion, runs.queue, runs.rank), emptied)
-            self._release(runs.queue, runs.rank, entries)
+            self.cursors.forget_tenants((self.suspicion, runs.queue, runs.rank), emptied)
+            yield runs.queue, runs.rank, entries
 
-    def _enter(self, records: Records, blocks: Ints | int) -> None:
+    def _admit(self, capacity: key_queues.Capacity, popped: Records | None = None) -> None:
+        """Makes the lanes follow the changed key queues. `popped` has admitted executions that have left them."""
+        before, after = self.key_queues.admit(capacity)
+        present = before if popped is None else key_queues.except_for(before, popped["execution"])
+        if len(entering := key_queues.except_for(after, present["execution"])):
+            self._enter_lanes(key_queues.without_keys(entering), arrays.ints(entering["block"]))
+        if len(leaving := key_queues.except_for(present, after["execution"])):
+            for queue, rank, _ in self._leave_lanes(key_queues.without_keys(leaving)):
+                self._drop_if_empty(queue, rank)
+
+    def _key_capacity(self, key: int, queue: int, limit: int, rate: int) -> int:
+        """Returns how many executions a key admits between leases. It assumes a full bucket, unless that is empty."""
         limits = self._limits()
-        for runs in lanes.divide(records, blocks):
-            priorities = self._queues.setdefault(runs.queue, {})
-            if (ready := priorities.get(runs.rank)) is None:
-                shared = self._new_group, self._full, self._throttled_by_key, limits.leased_by_slot
-                ready = priorities[runs.rank] = TenantQueues(runs.queue, *shared)
-            ready.add(runs)
-            if limits.tenant_buckets.empty or limits.key_buckets.empty:
-                self._throttle_empty(ready, runs)
+        if not rate:
+            return limits.key_capacity(key, limit)
+        if refill_ms := limits.key_buckets.empty.get(key_slot(key)):
+            self._key_throttles.wait(queue, key_slot(key), refill_ms)
+            return 0
+        return min(limits.key_capacity(key, limit), rate_of(rate).burst)
+
+    def _new_priority(self, queue: int) -> TenantQueues:
+        return TenantQueues(queue, self._new_group, self._full)
 
     def _throttle_empty(self, ready: TenantQueues, runs: Runs) -> None:
-        """Throttles the tenants and lanes of new executions if their buckets are empty, so that no lease has to."""
+        """Throttles the tenants of new executions if their buckets are empty, so that no lease has to."""
         limits = self._stats.limits
         for tenant in set(runs.tenants) if limits.tenant_buckets.empty else ():
             refill_ms = limits.tenant_buckets.empty.get(slot := tenant_slot(tenant))
             if refill_ms and slot not in limits.slots and not ready.tenants[tenant].is_throttled:
                 ready.throttle_tenant(ready.tenants[tenant])
                 self._default_throttles.wait(ready.queue, slot, refill_ms, (ready.unthrottle_tenant, tenant))
-        for tenant, lane in zip(runs.tenants, runs.lane_ids(), strict=True) if limits.key_buckets.empty else ():
-            if self._await_token(ready, lane) and lane in ready.tenants[tenant].open_lanes:
-                ready.throttle_lane(ready.tenants[tenant], lane)
-
-    def _await_token(self, ready: TenantQueues, lane: int) -> bool:
-        """Returns whether the lane has a rate and an empty bucket, and if so notes the time of the next token."""
-        refill_ms = self._stats.limits.key_buckets.empty.get(slot := key_slot(lane & KEY_MASK))
-        if refill_ms is None or not ready.groups[lane >> KEY_BITS].rate:
-            return False
-        self._key_throttles.wait(ready.queue, slot, refill_ms)
-        return True
 
     def _new_group(self, group: int) -> LaneGroup:
         handler, namespace, concurrency_limit, rate = lanes.unpack_group(group)
@@ -188,20 +244,25 @@ class ReadyQueue:
         )
 
     def _release(self, queue: int, rank: int, entries: bytes) -> None:
-        """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""
+        """Accounts for entries that have left the ready queue."""
         self._blocks.release(queue, entries)
         if self._large:
             self._large.difference_update(np.frombuffer(entries, lanes.ENTRY)["execution"].tolist())
         self._count(queue, -len(entries) // ENTRY_BYTES)
-        priorities = self._queues[queue]
-        if not priorities[rank].tenants:
-            del priorities[rank]
-            self._cursors.forget((self.suspicion, queue, rank))
+        self._drop_if_empty(queue, rank)
+        if queue not in self._queues and not self.by_queue[self._catalog.queue_name(queue)]:
+            self._key_throttles.forget(queue)
+
+    def _drop_if_empty(self, queue: int, rank: int) -> None:
+        if rank not in (priorities := self._queues.get(queue, {})) or priorities[rank].tenants:
+            return
+        del priorities[rank]
+        self.cursors.forget((self.suspicion, queue, rank))
         if not priorities:
             del self._queues[queue]
-            self._cursors.forget((self.suspicion, queue, WHOLE_QUEUE))
-            for throttles in self._all_throttles:
-                throttles.forget(queue)
+            self.cursors.forget((self.suspicion, queue, WHOLE_QUEUE))
+            self._throttles.forget(queue)
+            self._default_throttles.forget(queue)
 
     def _count(self, queue: int, by: int) -> None:
         name = self._catalog.queue_name(queue)
@@ -218,47 +279,49 @@ class ReadyQueue:
 
     # --- leasing ---
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet) -> Selection:
-        """Chooses up to `limit` executions that these handlers can run, from the queues in the given order."""
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, session: int, /) -> Selection:
+        """Chooses up to `limit` executions that these handlers can run, for the worker pool of an open session."""
         self.flush()
         selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))
-        for queue in queues:
-            if limit and queue in self._queues:
-                limit -= self._select_from(queue, limit, handlers, selection)
+        Selector(self, selection, queues, handlers, session).take(limit)
         return selection
 
-    def _select_from(self, queue: int, limit: int, handlers: HandlerSet, selection: Selection) -> int:
-        allowance, throttles = selection.allowance, self._throttles
+    def open_priorities(self, queue: int, allowance: Allowance) -> Mapping[int, TenantQueues]:
+        """Returns a queue's priorities by rank. If its limit is exhausted, throttles the queue and returns none."""
+        if queue not in self._queues:
+            return {}
+        self._throttles.ease_refilled(queue, allowance.now_ms)
+        if queue_slot(queue) not in allowance.limited or allowance.left(queue_slot(queue)):
+            return self._queues[queue]
+        self._throttles.queues.add(queue)
+        self.wait(queue, allowance, queue_slot(queue), (self._throttles.queues.discard, queue))
+        return {}
 
-        def wait(slot: int, waiter: Waiter) -> None:
-            if slot in allowance.limited:
-                throttles.wait(queue, slot, allowance.refill_ms(slot), waiter)
-            else:
-                self._default_throttles.wait(queue, slot, allowance.default_refill_ms(slot), waiter)
+    def wait(self, queue: int, allowance: Allowance, slot: int, waiter: Waiter) -> None:
+        """Has `waiter` called when the exhausted limit at this slot may have capacity again."""
+        if slot in allowance.limited:
+            self._throttles.wait(queue, slot, allowance.refill_ms(slot), waiter)
+        else:
+            self._default_throttles.wait(queue, slot, allowance.default_refill_ms(slot), waiter)
 
-        throttles.ease_refilled(queue, self._stats.clock.now_ms)
-        if not (limit := min(limit, allowance.left(queue_slot(queue)))):
-            throttles.queues.add(queue)
-            wait(queue_slot(queue), (throttles.queues.discard, queue))
-            return 0
-        priorities, places = [], []
-        of_queue = (self.suspicion, queue, WHOLE_QUEUE), SHARED
-        for rank, ready in sorted(self._queues[queue].items()):
-            if foreign := ready.foreign_groups(handlers):
-                of_queue = of_queue[0], handlers.digest
-            places.append(((self.suspicion, queue, rank), handlers.digest if foreign else SHARED))
-            cursors = self._cursors.get(*places[-1])
-            priorities.append(Turns(rank, ready, foreign, cursors, allowance, wait, self._writer.allow_preemption))
-        count, moved = take_by_priority(priorities, limit, self._cursors.get(*of_queue), allowance)
-        while allowance.key_refills_ms:
-            self._key_throttles.wait(queue, *allowance.key_refills_ms.popitem())
-        if moved:
-            selection.cursors[of_queue] = moved
-        for turns, place in zip(priorities, places, strict=True):
-            if turns.taken:
-                selection.parts[queue, turns.rank] = b"".join(turns.taken)
-                selection.cursors[place] = turns.last_lanes | {LAST: turns.last, USED: turns.used}
-        return count
+    def read_records(self, ids: Ints) -> Records:
+        return self._records_of(ids, self._catalog.columns(self.accounts.read(ids)["profile"]))
+
+    def can_run(self, handlers: HandlerSet, records: Records) -> Mask:
+        """Returns which of these executions, all admitted by their keys, a worker with these handlers can run."""
+        runnable = []
+        for runs in lanes.divide(key_queues.without_keys(records), 0):
+            group = self._new_group(runs.group)
+            runnable += runs.entries if handlers.takes(group.handler, group.namespace, is_large=group.is_large) else []
+        return np.isin(records["execution"], np.frombuffer(b"".join(runnable), lanes.ENTRY)["execution"])
+
+    def readmit(self, popped: Records, allowance: Allowance) -> None:
+        """Lets the keys of executions that a lease has popped from their lanes admit what `allowance` has left."""
+        self.key_queues.review(popped_keys := popped["concurrency_key"].tolist())
+        self._admit(lambda key, _, limit, rate: allowance.key_left(key, limit, rate_of(rate) if rate else None), popped)
+        self.key_queues.review(popped_keys)
+        for queue, rank in set(popped[["queue", "rank"]].tolist()):
+            self._drop_if_empty(queue, rank)
 
     def take(self, selection: Selection) -> None:
         """Makes a selection final: removes its executions from the ready queue, and stores the advanced cursors.
@@ -272,28 +335,28 @@ class ReadyQueue:
             _, queue, rank = scope
             if (ready := self._queues.get(queue, {}).get(rank)) is not None:
                 emptied = set(filterfalse(ready.tenants.__contains__, moved)) - {LAST, USED}
-                self._cursors.forget_tenants(scope, emptied)
+                self.cursors.forget_tenants(scope, emptied)
                 for tenant in emptied:
                     del moved[tenant]
             elif rank != WHOLE_QUEUE or queue not in self._queues:
                 continue
             serving = partial(self._stats.worker_groups.serving, self._catalog.queue_name(queue))
-            self._cursors.move(scope, worker_group, moved, serving)
+            self.cursors.move(scope, worker_group, moved, serving)
 
     def put_back(self, selection: Selection, profiles: Ints) -> None:
         """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""
         records = self._records_of(selection.ids_by_turn(), self._catalog.columns(profiles))
         self._enter(records, selection.entries()["block"])
         self.limits_eased(list(selection.allowance.spent))
+        for charged in reversed(selection.charged):
+            self.accounts.restore(*charged)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """Unthrottles what the limits at these slots (limits.py) have blocked. Call it when they may have capacity."""
         for throttles in self._all_throttles:
             throttles.ease(slots)
-        for slot in filter(self._throttled_by_key.__contains__, slots):
-            for ready, lane in list(self._throttled_by_key[slot]):
-                if not self._await_token(ready, lane):
-                    ready.ease_lanes(lane)
+        if self.key_queues:
+            self.key_queues.review(keys_among(slots))
 
     def unthrottle_refilled(self, now_ms: int) -> None:
         """Unthrottles everything whose rate limit has refilled by `now_ms`."""
@@ -320,6 +383,7 @@ class ReadyQueue:
         if queue in self._stats.pauses or not times_ms:
             return None
         has_work = any(len(ready.foreign_groups(handlers)) < len(ready.groups) for _, ready in self._priorities(queue))
+        has_work = has_work or any(handler in handlers for handler, _, _ in self._blocked(queue))
         return min(times_ms) if has_work else None
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
@@ -328,7 +392,8 @@ class ReadyQueue:
 
     def full_lanes(self) -> set[bytes]:
         """Returns the lanes that have at least `lanes.FULL` ready executions."""
-        return {
+        heads = [self.key_queues.waiters(*place, 1) for place in self.key_queues.full]
+        return {lane for head in heads for lane, _ in self._lanes_of(head)} | {
             self._key((queue, LOWEST_RANK - rank, own.tenant), lane)
             for own, lane in self._full
             for queue, priorities in self._queues.items()
@@ -339,7 +404,7 @@ class ReadyQueue:
     @property
     def has_full_lane(self) -> bool:
         """Whether any lane has at least `lanes.FULL` ready executions."""
-        return bool(self._full)
+        return bool(self._full or self.key_queues.full)
 
     def is_shared(self, queue: str) -> bool:
         """Whether a queue may have had jobs of more than one lane."""
@@ -348,8 +413,13 @@ class ReadyQueue:
     # --- reading, on any thread. Lanes are named by their keys (store/queues/lane_keys.py). ---
 
     def count(self, lane: bytes) -> int:
-        """Returns the number of ready executions in a lane. A key without a namespace covers all namespaces."""
+        """Returns the number of ready executions in a lane, or in its key queue if it names a concurrency key.
+
+        A lane without a namespace covers all namespaces.
+        """
         queue, rank, tenant, handler, key, last = lane_keys.unpack(lane)
+        if key and self.key_queues:
+            return self.key_queues.size(rank, key)
         if (ready := self._queues.get(queue, {}).get(rank)) is None or (own := ready.tenants.get(tenant)) is None:
             return 0
         size = 0
@@ -361,7 +431,8 @@ class ReadyQueue:
 
     def handlers(self, queue: str) -> set[str]:
         """Returns the handlers that have ready executions in a queue."""
-        return {group.handler for _, ready in self._priorities(queue) for group in ready.groups.copy().values()}
+        found = {group.handler for _, ready in self._priorities(queue) for group in ready.groups.copy().values()}
+        return found.union(handler for handler, _, _ in self._blocked(queue))
 
     def by_namespace(self, queue: str, handler: str) -> Counter[tuple[int, int]]:
         """Counts a handler's ready executions by namespace. `read_namespace` turns each key into a namespace's name."""
@@ -370,6 +441,9 @@ class ReadyQueue:
             for number, group in ready.groups.copy().items():
                 if group.handler == handler:
                     counts[keys.NAMESPACE, lanes.unpack_group(number)[1]] += group.count
+        for name, namespace, count in self._blocked(queue):
+            if name == handler:
+                counts[keys.NAMESPACE, namespace] += count
         return counts
 
     def large_groups(self, queue: str) -> list[LaneGroup]:
@@ -378,18 +452,53 @@ class ReadyQueue:
         return [group for _, ready in priorities for group in ready.groups.copy().values() if group.is_large]
 
     def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
-        """Returns the queues' lanes with their counts, as they are at this call."""
-        found = [(path, own, list(map(len, own.values()))) for queue in queues for path, own in self._tenants(queue)]
-        return (
-            (self._key(path, lane), size // ENTRY_BYTES)
-            for path, own, sizes in found
-            for lane, size in zip(own, sizes, strict=True)
-        )
+        """Returns the queues' lanes with their counts, as they are at this call. A lane may occur more than once.
+
+        An execution with a concurrency key counts under that key, whether or not it is admitted.
+        """
+        names = [*queues]
+        found = [(path, own, list(map(len, own.values()))) for queue in names for path, own in self._tenants(queue)]
+        waiters = self.key_queues.copy()
+
+        def counted() -> Iterator[tuple[bytes, int]]:
+            numbers, admitted = [self._ids.get(name, 0) for name in names], Counter[bytes]()
+            for everyone, leading in waiters:
+                for lane, entries in self._lanes_of(key_queues.without_keys(leading)):
+                    admitted[lane] += len(entries) // ENTRY_BYTES
+                own = everyone.compress(np.isin(everyone["queue"], numbers))
+                yield from ((lane, len(entries) // ENTRY_BYTES) for lane, entries in self._lanes_of(own))
+            for path, lane_ids, sizes in found:
+                for lane_id, size in zip(lane_ids, sizes, strict=True):
+                    lane = self._key(path, lane_id)
+                    if (count := size // ENTRY_BYTES - admitted.pop(lane, 0)) > 0:
+                        yield lane, count
+                    else:
+                        admitted[lane] = -count
+
+        return counted()
 
     def heads(self, queue: str, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution, lane) for up to `most` lanes of a queue, highest priority first."""
+        """Returns (oldest execution, lane) for up to `most` lanes of a queue, highest priority first.
+
+        As many key queues follow, each with its first execution that is not admitted.
+        """
         found = ((lanes.oldest(own[lane]), self._key(path, lane)) for path, own in self._tenants(queue) for lane in own)
-        return list(islice(found, most))
+        parts = self.key_queues.first_blocked() if self._blocked(queue) else ()
+        blocked = (
+            one for part in parts for one in self._lanes_of(part.compress(part["queue"] == self._ids.get(queue)))
+        )
+        return [*islice(found, most), *((lanes.oldest(entries), lane) for lane, entries in islice(blocked, most))]
+
+    def _blocked(self, queue: str) -> list[tuple[str, int, int]]:
+        """Returns (handler, id of the namespace, count) for a queue's executions that their keys do not admit."""
+        number, blocked = self._ids.get(queue), self.key_queues.blocked.copy().items()
+        return [(handler, namespace, count) for (own, handler, namespace), count in blocked if own == number]
+
+    def _lanes_of(self, waiters: Records) -> Iterator[tuple[bytes, bytes]]:
+        """Yields (lane, entries) for the executions of key queues."""
+        for runs in lanes.divide(key_queues.as_ready(waiters), 0) if len(waiters) else ():
+            for tenant, lane, entries in zip(runs.tenants, runs.lane_ids(), runs.entries, strict=True):
+                yield self._key((runs.queue, LOWEST_RANK - runs.rank, tenant), lane), entries
 
     def _priorities(self, queue: str) -> list[tuple[int, TenantQueues]]:
         return sorted(self._queues.get(self._ids.get(queue, 0), {}).copy().items())

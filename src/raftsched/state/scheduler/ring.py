@@ -1,4 +1,4 @@
-"""A sorted set of numbers that is traversed in a circle: the members of a round-robin."""
+"""A sorted set of numbers that is traversed in a circle."""
 
 from bisect import bisect_left, bisect_right, insort
 from itertools import chain
@@ -50,6 +50,15 @@ class Ring:
         if chunk and position < chunk[-1]:
             return chunk[bisect_right(chunk, position)]
         return self._chunks[0][0]
+
+    def following(self, position: int, most: int) -> list[int]:
+        """Returns up to `most` consecutive members, from `after(position)` on. Only an empty ring returns none."""
+        if not self.size:
+            return []
+        first = self.after(position)
+        chunk = self._chunk_of(first) if self._chunks else self._last
+        start = bisect_left(chunk, first)
+        return chunk[start : start + most]
 
     def add(self, number: int) -> None:
         """Adds a number that is not a member."""

@@ -13,13 +13,18 @@ from raftsched.store.arrays import Ints, Records
 
 @dataclass(slots=True)
 class Selection:
-    """The executions are out of their lanes, but nothing stored has changed yet."""
+    """The executions are out of their lanes, and charged to their accounts. Nothing else has changed yet."""
 
     allowance: Allowance
-    # By queue and rank, in lease order: the packed entries, in the order of their turns.
+    # By queue and rank, in lease order: the packed entries, in the order in which they were chosen.
     parts: dict[tuple[int, int], bytes] = field(default_factory=dict)
     # By scope and digest of the worker group: the cursors that have moved.
     cursors: dict[tuple[Scope, bytes], dict[int, int]] = field(default_factory=dict)
+    # The keys and the earlier rows of the accounts that were charged, oldest first.
+    charged: list[tuple[Ints, Ints]] = field(default_factory=list)
+
+    def add(self, queue: int, rank: int, entries: Records) -> None:
+        self.parts[queue, rank] = self.parts.get((queue, rank), b"") + entries.tobytes()
 
     def entries(self) -> Records:
         return np.frombuffer(b"".join(self.parts.values()), ENTRY)

@@ -67,6 +67,10 @@ class Suspects:
         """Drops the ready queues that are empty. Call it only between entries."""
         self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
 
+    def clear(self) -> None:
+        """Drops all ready queues, so that they can be loaded again."""
+        self._ready = {}
+
     def ready(self, suspicion: int) -> ReadyQueue:
         """Returns the ready queue of one suspicion, which is created if necessary."""
         if suspicion not in self._ready:

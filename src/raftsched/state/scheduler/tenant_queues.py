@@ -1,15 +1,12 @@
 """The ready executions of one priority of a queue, by tenant and lane, with an index of those that a lease may take.
 
 A lease that finds a limit exhausted *throttles* what the limit blocks: a tenant for a tenant's limit, a `LaneGroup`
-for a handler's limit, and a lane for a concurrency key. Later leases then do not visit it. Invariant: a lease skips
-only what it could not have taken anyway. So a replica that has just started, and has throttled less, grants the same
-leases.
-
-No lease should have to throttle a whole backlog. A new lane therefore starts throttled if its concurrency key is
-exhausted, or is shared by many tenants.
+for a handler's limit, and a lane for the circuit of one tenant's handler. Later leases then do not visit it.
+Invariant: a lease skips only what it could not have taken anyway. So a replica that has just started, and has throttled
+less, grants the same leases.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from raftsched.model.errors import ImpossibleState
@@ -19,15 +16,12 @@ from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.acyclic import untrack
 from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Runs
-from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
+from raftsched.store.id_columns import pack_ids
 
-# If more tenants than this have a lane with one concurrency key, or wait for it, their lanes are opened only when their
-# turns come (eased_lanes.py). A lease may have to throttle this many lanes for each key that is exhausted.
-MOST_OPEN_SHARERS = 4
 _CACHED_WORKER_GROUPS = 1_000
-# Few leases need `LaneGroup.tenants` and `TenantQueue.open_counts`, so these indexes are built on first use. Beyond
-# this many tenants or lanes that would take too long, and they are updated at each change instead.
+# Few leases need `LaneGroup.tenants`, so that index is built on first use. Beyond this many tenants that would take too
+# long, and it is updated at each change instead.
 MOST_ON_DEMAND = 2_048
 # Further tenant queues and rings are hidden from the garbage collector, which costs about a microsecond each.
 MOST_TRACKED = 1_024
@@ -35,31 +29,38 @@ MOST_TRACKED = 1_024
 
 @dataclass(slots=True, eq=False)
 class LaneGroup:
-    """The lanes of all tenants with one handler, namespace, and limit and rate per key. A worker runs all or none."""
+    """The lanes of all tenants with one handler and namespace. A worker can run all of them, or none."""
 
     # The id of its lane without a concurrency key. All tenants share this one object, which saves cache misses.
     keyless_lane: int
     handler: str
     namespace: str
     handler_slot: int
-    # 0 if the lanes have no concurrency key.
+    # The terms of the lanes' concurrency keys. Only the lanes of levels 4 and 5 have keys.
     concurrency_limit: int
     rate: Rate | None
     is_large: bool = False
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
-    # The number of its lane ids in `TenantQueues.eased_lanes`.
+    # At levels 4 and 5: the number of its lane ids in `KeyedTenantQueues.eased_lanes`.
     eased_count: int = 0
     # Together these hold every unthrottled tenant with an open lane of this lane group, and possibly other tenants.
     # Adding to a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND
     # members. `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
+    # The id of the handler, and that with the id of the namespace as a packed column.
+    handler_id: int = field(init=False)
+    packed_ids: bytes = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.handler_id, namespace, _, _ = lanes.unpack_group(self.keyless_lane >> KEY_BITS)
+        self.packed_ids = pack_ids([self.handler_id, namespace])
 
 
 class TenantQueue:
-    """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key.
+    """The lanes of one tenant. A lane is *open* unless it is throttled.
 
     Invariant: no field, and no field of a LaneGroup, leads back to a TenantQueue or to TenantQueues; see acyclic.py.
     """
@@ -73,8 +74,7 @@ class TenantQueue:
         self.open_lanes = Ring()
         # The other lanes; None if there is none.
         self.throttled_lanes: Ring | None = None
-        # The number of executions in the open lanes, by lane group. Holds no zeros. None until the tenant is first
-        # throttled, or has more than MOST_ON_DEMAND lanes.
+        # The number of executions in the open lanes, by lane group. Holds no zeros. None until it is first needed.
         self.open_counts: dict[LaneGroup, int] | None = None
         self.is_throttled = False
 
@@ -83,30 +83,15 @@ class TenantQueue:
         return self.open_lanes.size > 0 and self.open_lanes.after((group_id << KEY_BITS) - 1) >> KEY_BITS == group_id
 
 
-# The throttled lanes of a whole ready queue, as (their priority's TenantQueues, lane id), by the slot of their
-# concurrency key. No set is empty.
-ByKey = dict[int, set[tuple["TenantQueues", int]]]
-
-
 class TenantQueues:
     """All tenant queues of one priority of a queue.
 
     The core thread changes it. Other threads may read tenants, lane groups and lanes, but iterate only over copies.
     """
 
-    def __init__(
-        self,
-        queue: int,
-        new_group: Callable[[int], LaneGroup],
-        full: set[tuple[TenantQueue, int]],
-        by_key: ByKey,
-        leased: Mapping[int, int],
-    ) -> None:
+    def __init__(self, queue: int, new_group: Callable[[int], LaneGroup], full: set[tuple[TenantQueue, int]]) -> None:
         self.queue = queue
-        # The number of leased executions by slot (limits.py).
-        self._leased = leased
         self._new_group = new_group
-        self._by_key = by_key
         # The lanes with at least `lanes.FULL` executions. The whole ready queue shares this set.
         self._full = full
         # By id. Both have only members with executions.
@@ -116,22 +101,9 @@ class TenantQueues:
         self.groups_by_handler: dict[int, set[int]] = {}
         # The tenants that have an open lane and are not throttled.
         self.open_tenants = Ring()
-        # The tenants that have a throttled lane and are not throttled.
-        self.waiting_tenants = Ring()
         self.throttled_groups: set[LaneGroup] = set()
-        # By lane id: the tenants whose lane with that id is throttled. No ring is empty.
-        self.throttled_lanes: dict[int, Ring] = {}
-        # The keys of `throttled_lanes` that may have capacity again, but have too many tenants to unthrottle at once.
-        self.eased_lanes = Ring()
-        # Lane groups whose eased lanes a lease has searched in vain. Invariant: each eased lane of such a lane group
-        # belongs to a throttled tenant, or its key is exhausted. Leases and `leasable` therefore ignore these lanes.
-        self.searched_groups: set[LaneGroup] = set()
         # Caches `foreign_groups` until a lane group comes or goes.
         self._foreign: dict[HandlerSet, set[LaneGroup]] = {}
-        # By id of a lane with a concurrency key: about how many tenants have it, and never more. Holds no zeros.
-        # Lanes that arrive while there is only one tenant are not counted.
-        self._sharers: dict[int, int] = {}
-        untrack(self._sharers)
 
     def foreign_groups(self, handlers: HandlerSet) -> set[LaneGroup]:
         """Returns the lane groups that a worker with these handlers cannot run."""
@@ -147,14 +119,9 @@ class TenantQueues:
         return found
 
     def leasable(self, handlers: HandlerSet) -> int:
-        """Counts the unthrottled executions for these handlers. An eased lane counts as many as its key's limit."""
-        barred, count = self.foreign_groups(handlers) | self.throttled_groups, 0
-        for group in self.groups.values():
-            if group not in barred:
-                count += group.count - group.throttled_count
-                if group.eased_count and group not in self.searched_groups:
-                    count += min(group.throttled_count, group.eased_count * group.concurrency_limit)
-        return count
+        """Counts the unthrottled executions for these handlers."""
+        barred = self.foreign_groups(handlers) | self.throttled_groups
+        return sum([group.count - group.throttled_count for group in self.groups.values() if group not in barred])
 
     def next_tenant_with(self, group_id: int, position: int) -> int | None:
         """Returns the next member of `open_tenants` after `position` that has an open lane of this lane group."""
@@ -195,8 +162,6 @@ class TenantQueues:
                 group.throttled_count += len(more) // ENTRY_BYTES
             elif queue.open_counts is not None:
                 self._count_open(queue, group, len(more) // ENTRY_BYTES)
-            if is_new and group.concurrency_limit:
-                self._add_keyed(queue, group, lane, key)
 
     def _add_group(self, group_id: int) -> LaneGroup:
         group = self.groups[group_id] = self._new_group(group_id)
@@ -210,19 +175,6 @@ class TenantQueues:
             untrack(self.tenants, queue, queue.lanes)
             queue.open_lanes.untrack()
         return queue
-
-    def _add_keyed(self, queue: TenantQueue, group: LaneGroup, lane: int, key: int) -> None:
-        """Accounts for a new, open lane that has a concurrency key."""
-        if len(queue.lanes) > MOST_ON_DEMAND:
-            self._open_counts(queue)
-        sharers = 0
-        if len(self.tenants) > 1:
-            sharers = self._sharers[lane] = self._sharers.get(lane, 0) + 1
-        if group.concurrency_limit <= self._leased.get(key_slot(key), 0):
-            self.throttle_lane(queue, lane)
-        elif sharers > MOST_OPEN_SHARERS:
-            self.throttle_lane(queue, lane)
-            self._ease(lane)
 
     def pop(self, queue: TenantQueue, group: LaneGroup, lane: int, count: int) -> Entries:
         """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
@@ -265,8 +217,6 @@ class TenantQueues:
         """Drops an open lane that has run empty, and its tenant queue and its lane group if they have no other."""
         del queue.lanes[lane]
         self._close(queue, group, lane)
-        if group.concurrency_limit and (sharers := self._sharers.pop(lane, 0)) > 1:
-            self._sharers[lane] = sharers - 1
         if not queue.lanes:
             del self.tenants[queue.tenant]
         if not group.count:
@@ -278,7 +228,6 @@ class TenantQueues:
         if not self.groups_by_handler[group.handler_slot]:
             del self.groups_by_handler[group.handler_slot]
         self.throttled_groups.discard(group)
-        self.searched_groups.discard(group)
         self._foreign.clear()
 
     def _open(self, queue: TenantQueue, group: LaneGroup, lane: int) -> None:
@@ -316,8 +265,6 @@ class TenantQueues:
         queue.is_throttled = True
         if queue.open_lanes.size:
             self.open_tenants.remove(queue.tenant)
-        if queue.throttled_lanes:
-            self.waiting_tenants.remove(queue.tenant)
         for group, count in self._open_counts(queue).items():
             group.throttled_count += count
 
@@ -327,9 +274,6 @@ class TenantQueues:
         queue.is_throttled = False
         if queue.open_lanes.size:
             self.open_tenants.add(tenant)
-        if queue.throttled_lanes:
-            self.waiting_tenants.add(tenant)
-            self.searched_groups.clear()
         for group, count in self._open_counts(queue).items():
             group.throttled_count -= count
             group.unsorted_tenants.add(tenant)
@@ -339,35 +283,17 @@ class TenantQueues:
             self.throttled_groups.discard(self.groups[group])
 
     def throttle_lane(self, queue: TenantQueue, lane: int) -> None:
-        if (waiting := self.throttled_lanes.get(lane)) is None:
-            waiting = self.throttled_lanes[lane] = Ring()
-            if len(self.throttled_lanes) > MOST_TRACKED:
-                waiting.untrack()
-            self._by_key.setdefault(key_slot(lane & KEY_MASK), set()).add((self, lane))
-        waiting.add(queue.tenant)
         group, count = self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
         if queue.throttled_lanes is None:
             queue.throttled_lanes = Ring()
             if len(self.tenants) > MOST_TRACKED:
                 queue.throttled_lanes.untrack()
-            if not queue.is_throttled:
-                self.waiting_tenants.add(queue.tenant)
         queue.throttled_lanes.add(lane)
         self._close(queue, group, lane)
         self._count_open(queue, group, -count)
         group.throttled_count += count
 
     def unthrottle_lane(self, queue: TenantQueue, lane: int) -> None:
-        if (waiting := self.throttled_lanes[lane]).size > 1:
-            waiting.remove(queue.tenant)
-        else:
-            del self.throttled_lanes[lane]
-            if lane in self.eased_lanes:
-                self.end_easing(lane)
-            with_key = self._by_key[slot := key_slot(lane & KEY_MASK)]
-            with_key.remove((self, lane))
-            if not with_key:
-                del self._by_key[slot]
         group, count = self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
         self._open(queue, group, lane)
         self._count_open(queue, group, count)
@@ -376,23 +302,9 @@ class TenantQueues:
             queue.throttled_lanes.remove(lane)
         else:
             queue.throttled_lanes = None
-            if not queue.is_throttled:
-                self.waiting_tenants.remove(queue.tenant)
 
-    def ease_lanes(self, lane: int) -> None:
-        """Lets leases try the throttled lanes of all tenants with this id again."""
-        if (waiting := self.throttled_lanes[lane]).size > MOST_OPEN_SHARERS:
-            self._ease(lane)
-            return
-        for tenant in waiting.members():
-            self.unthrottle_lane(self.tenants[tenant], lane)
-
-    def _ease(self, lane: int) -> None:
-        self.searched_groups.discard(group := self.groups[lane >> KEY_BITS])
-        if lane not in self.eased_lanes:
-            self.eased_lanes.add(lane)
-            group.eased_count += 1
-
-    def end_easing(self, lane: int) -> None:
-        self.eased_lanes.remove(lane)
-        self.groups[lane >> KEY_BITS].eased_count -= 1
+    def unthrottle_lane_of(self, lane_and_tenant: int) -> None:
+        """Unthrottles a lane if it is still throttled. The tenant's id takes the place of a key in the lane's id."""
+        queue, lane = self.tenants.get(lane_and_tenant & KEY_MASK), lane_and_tenant & ~KEY_MASK
+        if queue and lane in (queue.throttled_lanes or ()):
+            self.unthrottle_lane(queue, lane)

@@ -5,7 +5,7 @@ are restricted to one. Either all or none of them accept large payloads. The sch
 that it can run. A session that has not named its handlers counts as having all of them.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
@@ -44,6 +44,8 @@ class WorkerGroups:
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
         # Caches the results of `newest`. It is cleared whenever a session joins or leaves.
         self._newest: dict[tuple[str, HandlerSet], int] = {}
+        # Called with each session that has joined its groups.
+        self.on_join: Callable[[int], None] = lambda _: None
         for session in sessions:
             self.join(session)
 
@@ -120,6 +122,7 @@ class WorkerGroups:
         self._newest.clear()
         for queue in self._sessions[session].queues:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
+        self.on_join(session)
 
     def end(self, session: int) -> None:
         """Removes a session from its groups, and deletes the stored rows with its handlers and its namespace.

@@ -1,6 +1,6 @@
 """The keys of the ready queue. Each begins with a *lane*, which identifies one FIFO subqueue.
 
-A lane's prefixes identify the groups among which the scheduler does round-robin: the queue, the priority within it, and
+A lane's prefixes identify the groups among which the scheduler divides slots: the queue, the priority within it, and
 the *tenant queue* within that. state/scheduler/ explains the algorithm. From level 4 on, no row has such a key
 (ready_blocks.py), but the scheduler's readers still name a lane by it.
 """

@@ -1,4 +1,4 @@
-"""The layout of the ready queue from level 4 on: appended ready blocks of executions, and the round-robin cursors.
+"""The layout of the ready queue from level 4 on: appended ready blocks of executions, and the leases' cursors.
 
     ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
     ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u160

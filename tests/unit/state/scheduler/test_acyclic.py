@@ -10,7 +10,7 @@ class Entry(bytearray):
 
 
 def backlog(tenants: int) -> TenantQueues:
-    queues = TenantQueues(1, lambda _: LaneGroup(0, "h", "default", 1, 1, None), set(), {}, {})
+    queues = TenantQueues(1, lambda _: LaneGroup(0, "h", "default", 1, 1, None), set())
     queues.add(Runs(1, 0, 0, tenants, [*range(tenants)], [*range(tenants)], [bytes(ENTRY_BYTES)] * tenants))
     return queues
 

@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.scheduler import blocks, cursors, eased_lanes, tenant_queues
+from raftsched.model import levels
+from raftsched.state.earlier.round_robin import eased_lanes, keyed_lanes
+from raftsched.state.scheduler import blocks, candidates, cursors, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.soak import seeds
 from tests.unit.state.support.call_counts import calls_of
@@ -129,21 +131,24 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
     ],
 )
 @pytest.mark.parametrize("limit", [5, 11])
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_a_lease_costs_the_same_with_ten_times_the_lanes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int], limit: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int], limit: int, node_level: int
 ) -> None:
-    # Both bounds must lie below the smaller size, because the cost rises up to them.
+    # These bounds must lie below the smaller size, because the cost rises up to them.
     monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 20)
     monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 8)
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", 8)
     calls = []
     for size in (50, 500):
-        node = Node(tmp_path / str(size))
+        node = Node(tmp_path / str(size), level=node_level)
         session = prepare(node, size)
         with closing(node.machine):
             calls.append(calls_of(partial(node.lease, session, limit)))
     assert calls[1] < 1.2 * calls[0], calls
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_a_lease_frees_its_search_without_the_garbage_collector(node: Node) -> None:
     session = shared_keys_are_freed(node, 50)
     gc.disable()
@@ -167,6 +172,7 @@ def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
         assert len(whole.intersection(node.table("ready_blocks"))) == unchanged
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_many_cursors_of_a_former_worker_group_go_with_their_tenants(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -205,17 +211,19 @@ def run_with_shared_keys(node: Node, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(2, 40))
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    bounds = ("MOST_OPEN_SHARERS", "MOST_ON_DEMAND")
-    for name in bounds:
-        monkeypatch.setattr(tenant_queues, name, seed % 3)
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", seed % 3)
+    bounds = ((keyed_lanes, "MOST_OPEN_SHARERS"), (tenant_queues, "MOST_ON_DEMAND"))
+    for module, name in bounds:
+        monkeypatch.setattr(module, name, seed % 3)
     monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 1 if seed % 2 else 16)
     run_with_shared_keys(node, random.Random(seed))
-    for name in bounds:
-        monkeypatch.setattr(tenant_queues, name, 1_000)
-    other = Node(tmp_path / "other")
+    for module, name in bounds:
+        monkeypatch.setattr(module, name, 1_000)
+    other = Node(tmp_path / "other", level=node.machine.level)
     for number, entry in enumerate(node.entries):
         other.apply(entry)
         if number % 50 == 0:

@@ -112,9 +112,10 @@ def test_a_name_outlasts_its_jobs_until_its_bucket_is_full(node: Node, session: 
 
 def test_the_rates_of_one_key_share_its_time(node: Node, session: int) -> None:
     for handler, rate in (("slow", 500), ("fast", 1_000), ("free", 0)):
-        ready(node, 9, handler=handler, concurrency_key="k", concurrency_limit=100, concurrency_rate=rate)
-    assert counts(node, node.lease(session)) == {"slow": 1, "free": 9}
-    assert [taken(node, session, 1_000) for _ in range(7)] == [0, 1, 0, 1, 1, 0, 1]
+        ready(node, 2, handler=handler, concurrency_key="k", concurrency_limit=100, concurrency_rate=rate)
+    assert counts(node, node.lease(session)) == {"slow": 1}
+    # The jobs without a rate keep their place in the key's order, and then start with the last of the others.
+    assert [taken(node, session, 1_000) for _ in range(5)] == [0, 1, 0, 1, 1 + 2]
 
 
 def test_the_default_limits_each_named_tenant_without_its_own_limit(node: Node, session: int) -> None:
@@ -152,7 +153,9 @@ def test_each_tenant_under_the_default_gets_its_weight(node: Node, session: int)
     put(node, OF_TENANT, "own", concurrency=100)
     node.machine.commit()
     node.reopen()
-    assert counts(node, node.lease(session, 32)) == {"a": 12, "b": 12, "own": 4, "none": 4}
+    first = node.lease(session, 32)
+    assert counts(node, first) == {"a": 12, "b": 12, "own": 4, "none": 4}
+    node.ack(first.token, first.executions)
     delete(node, OF_TENANT, "*")
     assert counts(node, node.lease(session, 8)) == {"a": 2, "b": 2, "own": 2, "none": 2}
     node.check()

@@ -41,15 +41,17 @@ def test_a_small_replacement_of_a_large_payload_goes_to_any_worker(node: Node) -
 def test_any_mix_of_sizes_and_workers_runs_each_job(node: Node, tmp_path: Path, seed: int) -> None:
     rng, earlier, accepting = random.Random(seed), node.open_session(), open_accepting(node)
     waiting: dict[int, bytes] = {}
+    keyed: list[int] = []
     for _ in range(40):
         payloads = rng.choices([b"a", LARGE], k=2)
         settings = rng.choice([{}, {"tenant": "t"}, {"concurrency_key": "k", "concurrency_limit": 1}])
-        waiting.update(zip(node.create(2, payloads=payloads, **settings), payloads, strict=True))
+        waiting.update(zip(jobs := node.create(2, payloads=payloads, **settings), payloads, strict=True))
+        keyed = [job for job in keyed + jobs * ("concurrency_key" in settings) if job in waiting]
         node.fire()
         session = rng.choice([earlier, earlier, accepting])
         leased = node.lease(session, rng.randint(1, 4), payload_bytes_limit=len(LARGE))
         assert session == accepting or LARGE not in leased.payloads
-        assert leased.jobs or (session == earlier and b"a" not in waiting.values())
+        assert leased.jobs or (session == earlier and b"a" not in map(waiting.get, waiting.keys() - keyed[1:]))
         if rng.random() < 0.3:
             node.release(leased.token, leased.executions)
         else:

@@ -209,10 +209,13 @@ def test_jobs_with_a_concurrency_key_share_its_limit_within_a_namespace(node: No
 
 
 def test_jobs_may_name_one_key_with_different_limits(node: Node) -> None:
-    node.create(5, handler="patient", concurrency_key="db", concurrency_limit=1)
+    node.create(2, handler="patient", concurrency_key="db", concurrency_limit=1)
     node.create(5, handler="eager", concurrency_key="db", concurrency_limit=3)
     node.fire()
     session = node.open_session()
+    first = node.lease(session, 100)
+    assert counts(node, first) == {"patient": 1}
+    node.ack(first.token, first.executions)
     assert counts(node, node.lease(session, 100)) == {"patient": 1, "eager": 2}
     assert node.lease(session, 100).executions == ()
 
@@ -398,7 +401,8 @@ def test_throttled_executions_cost_a_lease_nothing(node: Node, monkeypatch: pyte
     node.create(1, tenant="quiet")
     node.fire()
     assert counts(node, node.lease(session, 1_000)) == {"quiet": 1}
-    assert len(steps) <= 3
+    # Three steps find the tenant, and three more show that no other competes with it.
+    assert len(steps) <= 3 + 3
     assert node.machine.leasable(QUEUE) == 0
 
 

@@ -1,21 +1,24 @@
 """Applies commands in random order: no limit is exceeded, the counts stay correct, and replicas agree.
 
 A second machine runs next to the one under test, and is restarted constantly. It therefore has nothing throttled, no
-cached cursors, and freshly recounted leases. Both must lease the same, whether the lanes of a concurrency key are
-unthrottled at once or in their turns.
+cached cursors, and freshly recounted leases. Both must lease the same, also where a lease compares only a few
+tenants, and at level 5.
 """
 
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.commands.lease import leasable_from_ms
+from raftsched.state.earlier.round_robin import keyed_lanes
 from raftsched.state.results import Leased
-from raftsched.state.scheduler import tenant_queues
+from raftsched.state.scheduler import candidates
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.soak import examples
@@ -37,17 +40,16 @@ KEYS = st.sampled_from(
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
-    throttled_singly = tenant_queues.MOST_OPEN_SHARERS
+    level, spare_tenants = levels.HIGHEST, candidates.SPARE_TENANTS
 
     @initialize()
     def begin(self) -> None:
-        self.singly_before, tenant_queues.MOST_OPEN_SHARERS = (
-            tenant_queues.MOST_OPEN_SHARERS,
-            self.throttled_singly,
-        )
+        self.patches = pytest.MonkeyPatch()
+        self.patches.setattr(candidates, "SPARE_TENANTS", self.spare_tenants)
+        self.patches.setattr(keyed_lanes, "MOST_OPEN_SHARERS", 1)
         self.directory = tempfile.TemporaryDirectory()
-        self.node = Node(Path(self.directory.name) / "state")
-        self.cold = Node(Path(self.directory.name) / "cold", node_id=9)
+        self.node = Node(Path(self.directory.name) / "state", level=self.level)
+        self.cold = Node(Path(self.directory.name) / "cold", node_id=9, level=self.level)
         self.applied = 0
         self.blocks: list[Leased] = []
         # By scope and name: the concurrency limit; and the rate per 1,000 s, the burst, and the leases since, as (time,
@@ -231,14 +233,19 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             self.node.machine.close()
             self.cold.machine.close()
             self.directory.cleanup()
-            tenant_queues.MOST_OPEN_SHARERS = self.singly_before
+            self.patches.undo()
 
 
 class ManyLanesInAnyOrder(LimitsInAnyOrder):
-    throttled_singly = 0
+    spare_tenants = 0
+
+
+class RoundRobinInAnyOrder(LimitsInAnyOrder):
+    level = levels.LEVEL_5
 
 
 LimitsInAnyOrder.TestCase.settings = settings(max_examples=examples(7), stateful_step_count=30, deadline=None)
-ManyLanesInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
+ManyLanesInAnyOrder.TestCase.settings = RoundRobinInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
 test_limits_in_any_order = LimitsInAnyOrder.TestCase
 test_limits_of_many_lanes_in_any_order = ManyLanesInAnyOrder.TestCase
+test_limits_of_level_5_in_any_order = RoundRobinInAnyOrder.TestCase

@@ -10,9 +10,10 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.commands import set_level
+from raftsched.state.earlier.round_robin import keyed_lanes
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import Leased
-from raftsched.state.scheduler import blocks, ring, tenant_queues
+from raftsched.state.scheduler import blocks, candidates, ring, tenant_queues
 from raftsched.store import keys, rows
 from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY
 from raftsched.v1 import limit_pb2
@@ -40,7 +41,7 @@ def following(members: Any, last: Any) -> Any:
 
 
 class Model:
-    """Chooses one execution at a time, by looking at all of them."""
+    """Chooses one execution at a time as level 5 does, by looking at all of them."""
 
     def __init__(self) -> None:
         self.concurrency: dict[tuple[str, str], int] = {}
@@ -79,6 +80,16 @@ class Model:
         return [min(number for number in lanes if lanes[number] == lane)]
 
 
+def has_its_place(node: Node, number: int, one: Profile, ready: dict[int, Profile], leased: list[Profile]) -> bool:
+    """Whether an execution's key has room for it and for the older ones of its priority, which state the same limit."""
+    if node.machine.level < levels.FAIR_SHARES or not (key := one.concurrency_key):
+        return True
+    rivals = [other.message for at, other in ready.items() if at < number and other.concurrency_key == key]
+    older = [other.concurrency_limit for other in rivals if other.priority == one.message.priority]
+    limit = one.message.concurrency_limit
+    return set(older) <= {limit} and len(older) + sum(other.concurrency_key == key for other in leased) < limit
+
+
 def change_something(node: Node, model: Model, held: list[Leased], rng: random.Random) -> None:
     match rng.choice(["create", "create", "limit", "cancel", "end", "end", "end"]):
         case "create":
@@ -113,7 +124,8 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "_LOADED_AT_ONCE", 50)
     monkeypatch.setattr(tenant_queues, "SHORT_BYTES", 24)
     monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 1)
-    monkeypatch.setattr(tenant_queues, "MOST_OPEN_SHARERS", 1)
+    monkeypatch.setattr(keyed_lanes, "MOST_OPEN_SHARERS", 1)
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", 1)
     monkeypatch.setattr(blocks, "MOST_REWRITTEN", 1)
 
 
@@ -122,6 +134,7 @@ SEEDS = [0, 1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range
 
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_single_leases_follow_the_model(node: Node, tmp_path: Path, seed: int) -> None:
     rng, model, session = random.Random(seed), Model(), node.open_session()
     held: list[Leased] = []
@@ -141,6 +154,7 @@ def test_single_leases_follow_the_model(node: Node, tmp_path: Path, seed: int) -
 
 @pytest.mark.usefixtures("small_bounds")
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_worker_groups_get_all_that_limits_admit_and_the_oldest_first(node: Node, tmp_path: Path, seed: int) -> None:
     rng, model = random.Random(seed), Model()
     sessions = {handlers: open_with(node, *handlers) for handlers in (HANDLERS, "fg", "h")}
@@ -156,7 +170,14 @@ def test_worker_groups_get_all_that_limits_admit_and_the_oldest_first(node: Node
             assert model.admits(one, leased)
             assert all(number < other for other in ready if ready[other].lane == one.lane)
             leased.append(one)
-        left = [one for one in ready.values() if one.message.handler in handlers and model.admits(one, leased)]
+            assert has_its_place(node, number, one, ready, [])
+        left = [
+            one
+            for number, one in ready.items()
+            if one.message.handler in handlers
+            and model.admits(one, leased)
+            and has_its_place(node, number, one, ready, leased)
+        ]
         assert len(taken) == min(limit, room) if left else len(taken) <= min(limit, room)
         leasable = node.machine.leasable(QUEUE, node.machine.handlers_of(sessions[handlers]))
         assert bool(left) <= leasable <= len(ready)
@@ -173,6 +194,7 @@ def test_large_leases_divide_a_handlers_limit_among_priorities_and_tenants(node:
     assert Counter(settings_of(node, node.lease(node.open_session()), "tenant")) == {"a": 9, "b": 9, "low": 2}
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_a_tenant_does_not_catch_up_on_the_turns_that_it_was_throttled_for(node: Node) -> None:
     node.do(command_pb2.PutLimit(scope=SCOPES["tenant"], name="a", concurrency=1))
     node.create(200, tenants="ab")
@@ -183,6 +205,7 @@ def test_a_tenant_does_not_catch_up_on_the_turns_that_it_was_throttled_for(node:
     assert Counter(settings_of(node, node.lease(session, 20), "tenant")) == {"a": 10, "b": 10}
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_a_cancelled_lane_no_longer_waits_for_its_concurrency_key(node: Node) -> None:
     _, waiting = node.create(2, concurrency_key="k", concurrency_limit=1)
     node.fire()
@@ -192,6 +215,7 @@ def test_a_cancelled_lane_no_longer_waits_for_its_concurrency_key(node: Node) ->
     assert not node.machine._context.ready._throttled_by_key
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
 def test_a_block_shrinks_to_what_still_waits_and_nothing_outlasts_it(node: Node) -> None:
     node.create(300, tenants=TENANTS)
     node.fire()

@@ -26,6 +26,7 @@ from raftsched.state.results import (
     SessionOpened,
 )
 from raftsched.state.scheduler.limits import _is_of_tenant, key_slot, slots_of
+from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.families import NEVER_MS
@@ -368,6 +369,7 @@ class Node:
         self._check_ready(executions)
         self._check_leases(executions)
         self._check_limits(executions)
+        self._check_held()
         self._check_sessions()
         self._check_payload_digests()
         dead = {keys.unpack_dead_letter(key)[1:] for key, _ in self.table("dead_letters")}
@@ -506,6 +508,17 @@ class Node:
         for _, value in self.table("limits"):
             limit = limit_rows.LimitRow.unpack(value)
             assert 0 <= limit.content <= limit.burst * 1_000_000
+
+    def _check_held(self) -> None:
+        """Asserts that the fair shares count the same leased executions as they would after a restart."""
+        context = self.machine._context
+        own = context.accounts
+        fresh = Accounts(context.writer, context.catalog, own.pools, own.read)
+        for resource in [*own._counted]:
+            own.prepare(resource)
+            fresh.prepare(resource)
+        for held in (own._held, fresh._held):
+            assert own.held(held.keys).tolist() == fresh.held(held.keys).tolist()
 
     def _check_payload_digests(self) -> None:
         for stored in map(self.table, ("payloads", "execution_payloads")):

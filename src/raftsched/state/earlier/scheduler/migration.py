@@ -3,17 +3,18 @@
 Below level 4, all executions are in the earlier queue. From level 4 on nothing enters it, and each Tick moves a bounded
 part of it. No queue waits for that: a lease first moves the executions that the earlier scheduler would have given it.
 The two schedulers may choose different lanes, so a lease also moves the executions that it would otherwise overtake.
-Once nothing is left to move, a plain ReadyQueue takes over.
+Once nothing is left to move, a plain RoundRobinReadyQueue takes over.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 
 import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.earlier.round_robin.ready import RoundRobinReadyQueue
 from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.state.scheduler.blocks import ReadyBlocks
@@ -21,6 +22,7 @@ from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.shares.accounts import Accounts
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
@@ -28,7 +30,7 @@ from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 
-class MigratingReadyQueue(ReadyQueue):
+class MigratingReadyQueue(RoundRobinReadyQueue):
     """Invariant: no execution is both here and in `earlier`. The two count their executions in one `by_queue`."""
 
     def __init__(
@@ -38,12 +40,11 @@ class MigratingReadyQueue(ReadyQueue):
         queues: Queues,
         blocks: ReadyBlocks,
         cursors: Cursors,
+        accounts: Accounts,
         suspicion: int,
-        *,
-        read: Callable[[Ints], ExecutionBatch],
     ) -> None:
-        super().__init__(writer, catalog, queues, blocks, cursors, suspicion)
-        self._read = read
+        super().__init__(writer, catalog, queues, blocks, cursors, accounts, suspicion)
+        self._read = accounts.read
         self.earlier = ReadyLanes(writer, catalog, queues, suspicion)
         self.by_queue = self.earlier.by_queue
 
@@ -53,7 +54,8 @@ class MigratingReadyQueue(ReadyQueue):
 
     def as_plain(self) -> ReadyQueue:
         """Returns a ReadyQueue that takes over this one's fields. Other threads can finish their reads of this one."""
-        plain = ReadyQueue(self._writer, self._catalog, self._stats, self._blocks, self._cursors, self.suspicion)
+        shared = self._writer, self._catalog, self._stats, self._blocks, self.cursors, self.accounts
+        plain = RoundRobinReadyQueue(*shared, self.suspicion)
         for name in vars(plain):
             setattr(plain, name, getattr(self, name))
         return plain
@@ -62,11 +64,11 @@ class MigratingReadyQueue(ReadyQueue):
         """Moves up to `limit` executions."""
         self._adopt(self.earlier.take_first_stored(limit))
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet) -> Selection:
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, session: int) -> Selection:
         if self.earlier.has_any:
             chosen = self.earlier.select(queues, limit, self._stats.limits, self._stats.clock.now_ms, handlers)
             self._adopt(self.earlier.take_with_times(chosen))
-        while (selection := super().select(queues, limit, handlers)).parts and self.earlier.has_any:
+        while (selection := super().select(queues, limit, handlers, session)).parts and self.earlier.has_any:
             batch = self._read(selection.ids_by_turn())
             if not (overtaken := self._overtaken_lanes(batch)):
                 break
@@ -173,6 +175,12 @@ class MigratingReadyQueue(ReadyQueue):
     def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
         names = list(queues)
         return chain(super().lane_counts(names), self.earlier.lane_counts(names))
+
+
+def needs_round_robin(level: int, writer: Writer) -> bool:
+    """Whether leases follow the rules of levels 1 to 5. They also do until a backlog of levels 1 to 3 has moved."""
+    tables = writer.tables
+    return level < levels.FAIR_SHARES or any(map(writer.has_rows, (tables.ready, tables.suspects, tables.mixed_runs)))
 
 
 def unless_migrated(ready: ReadyQueue) -> ReadyQueue:

@@ -3,10 +3,12 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.arrays import Ints
 from raftsched.store.due.ranges import POSITION, Entries
+from raftsched.store.writer import has_at_least
 
 
 class DueBatch(NamedTuple):
@@ -23,6 +25,17 @@ class DueBatch(NamedTuple):
     def of(cls, taken: Entries) -> "DueBatch":
         is_job = taken.executions == 0
         return cls(taken.jobs[is_job], taken.due_ms[is_job], taken.executions[~is_job])
+
+
+def shards_to_fire(context: ApplyContext, asked: list[int]) -> list[int]:
+    """Returns all shards if any job has a concurrency key, and otherwise those that the proposer has `asked` for.
+
+    The jobs of a key start in the order in which they fire, so a faster node must not fire its shards ahead of others.
+    """
+    keeps_order = context.level >= levels.FAIR_SHARES and 0 < len(asked) < keys.SHARDS
+    if keeps_order and has_at_least(context.writer, context.tables.interned, bytes((keys.CONCURRENCY_KEY,)), 1):
+        return [*range(keys.SHARDS)]
+    return asked
 
 
 def take_arrays(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[DueBatch, bool]:

@@ -11,7 +11,7 @@ import numpy as np
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import arrays
-from raftsched.store.arrays import Ints
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.due import ranges, reading
 from raftsched.store.jobs import job_heads
 from raftsched.store.queues import lane_keys
@@ -26,10 +26,21 @@ class DueLanes:
     lanes: list[bytes]
     # The position from which the scan continues; None if it has reached its end.
     following: bytes | None
+    # The id of each entry's concurrency key, or 0.
+    concurrency_keys: Ints
 
-    def keys_except(self, skipped: Collection[bytes]) -> list[bytes]:
-        """Returns the keys of the entries that are in none of the `skipped` lanes."""
-        return self.entries.at(~np.fromiter(map(skipped.__contains__, self.lanes), np.bool_)).due_keys()
+    def keys_except(self, skipped: Collection[bytes], passed_keys: Mask | None = None) -> list[bytes]:
+        """Returns the keys of the entries that are in none of the `skipped` lanes.
+
+        The concurrency keys of the others are flagged in `passed_keys`, modulo its length. Entries with a flagged
+        concurrency key are left out too, because they would overtake an older job of their key.
+        """
+        is_skipped = np.fromiter(map(skipped.__contains__, self.lanes), np.bool_)
+        if passed_keys is not None:
+            flags = self.concurrency_keys % len(passed_keys)
+            passed_keys[flags[is_skipped]] = True
+            is_skipped |= passed_keys[flags] & (self.concurrency_keys != 0)
+        return self.entries.at(~is_skipped).due_keys()
 
 
 def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
@@ -39,19 +50,28 @@ def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: i
     profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
     # A retry can stay in the index after its job was deleted. Such entries are omitted.
     (present,) = profiles.nonzero()
-    return DueLanes(found.at(present), _lanes_of(context, profiles[present]) if len(present) else [], following)
+    lanes, concurrency_keys = _lanes_of(context, profiles[present]) if len(present) else ([], present)
+    return DueLanes(found.at(present), lanes, following, concurrency_keys)
 
 
-def _lanes_of(context: ApplyContext, profiles: Ints) -> list[bytes]:
-    """Returns `Profile.lane` for each profile id, without decoding the profiles."""
+def _lanes_of(context: ApplyContext, profiles: Ints) -> tuple[list[bytes], Ints]:
+    """Returns `Profile.lane` and the concurrency key for each profile id, without decoding the profiles.
+
+    An execution that its key admits joins the lane without a key. If that lane is full, it is returned instead.
+    """
     distinct = arrays.distinct(profiles)
     columns, found = context.catalog.columns(distinct), np.empty(len(distinct), lane_keys.LANE_FIELDS)
-    for field in ("queue", "tenant", "handler", "concurrency_key"):
+    for field in ("queue", "tenant", "handler"):
         found[field] = columns[field]
     found["rank"] = LOWEST_RANK - columns["priority"]
     namespaces = columns["namespace"] if context.catalog.by_namespace else 0
-    found["limit_or_namespace"] = np.where(columns["concurrency_key"] != 0, columns["concurrency_limit"], namespaces)
+    found["concurrency_key"], found["limit_or_namespace"] = 0, namespaces
+    is_keyed = columns["concurrency_key"] != 0
+    if context.ready.key_queues and (full := context.ready.full_lanes()):
+        is_keyed &= [lane not in full for lane in found.view(f"V{lane_keys.LANE_BYTES}").tolist()]
+    found["concurrency_key"] = columns["concurrency_key"] * is_keyed
+    found["limit_or_namespace"] = np.where(is_keyed, columns["concurrency_limit"], namespaces)
     # The jobs of one profile share a bytes object, which is then hashed only once.
     shared = found.view(f"V{lane_keys.LANE_BYTES}").astype(object)
-    lanes: list[bytes] = shared[distinct.searchsorted(profiles)].tolist()
-    return lanes
+    positions = distinct.searchsorted(profiles)
+    return shared[positions].tolist(), columns["concurrency_key"][positions]

@@ -80,11 +80,16 @@ def count_leased(context: ApplyContext, session: int) -> int:
 def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
     """Removes `executions`, a column of packed ids, from the lease block with this key."""
     ended = context.executions.read(arrays.unpack(executions))
+    context.accounts.settle(ended, None, context.now_ms)
     _remove_from(context, [key], np.zeros(len(ended), np.int64), ended)
 
 
-def end(context: ApplyContext, ended: ExecutionBatch) -> None:
-    """Removes executions of any leases from their lease blocks. Pass their records from before the end of the lease."""
+def end(context: ApplyContext, ended: ExecutionBatch, run_ms: Ints | None = None) -> None:
+    """Removes executions of any leases from their lease blocks. Pass their records from before the end of the lease.
+
+    `run_ms` has their run times, if their workers have reported them.
+    """
+    context.accounts.settle(ended, run_ms, context.now_ms)
     tokens = ended["token"]
     samples = arrays.last_positions(tokens)
     lease_keys = [*map(keys.lease, ended["session"][samples].tolist(), tokens[samples].tolist())]

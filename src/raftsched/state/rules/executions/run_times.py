@@ -54,6 +54,11 @@ def bounded_each(context: ApplyContext, leased_ms: Ints, started_ms: Ints, ended
     return (ended_ms - length_ms) * is_known, ended_ms
 
 
+def lengths_ms(leased: ExecutionBatch, started_ms: Ints, ended_ms: Ints) -> Ints:
+    """Returns the durations of attempts from their clamped times. An unknown start counts as the time of the lease."""
+    return ended_ms - np.maximum(started_ms, leased["leased_ms"])
+
+
 def before_backoffs(context: ApplyContext, failed: ExecutionBatch) -> ExecutionBatch:
     """Applies `before_backoff` to each execution."""
     if not is_reported_late(context, min(failed["ended_ms"].tolist())):

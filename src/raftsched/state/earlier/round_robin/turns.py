@@ -13,12 +13,13 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
 
+from raftsched.state.earlier.round_robin.eased_lanes import EasedLanes
+from raftsched.state.earlier.round_robin.keyed_lanes import KeyedTenantQueues
 from raftsched.state.scheduler.cursors import LAST, USED
-from raftsched.state.scheduler.eased_lanes import EasedLanes
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
 from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
 from raftsched.state.scheduler.ring import order_after
-from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue
 from raftsched.state.scheduler.throttles import Waiter
 
 LOWER_PRIORITY_EVERY = 10
@@ -38,7 +39,7 @@ class Turns:
     def __init__(
         self,
         rank: int,
-        ready: TenantQueues,
+        ready: KeyedTenantQueues,
         foreign: set[LaneGroup],
         cursors: Mapping[int, int],
         allowance: Allowance,

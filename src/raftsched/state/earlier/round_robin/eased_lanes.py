@@ -10,10 +10,11 @@ import math
 from bisect import bisect_left
 from heapq import heappop, heappush
 
+from raftsched.state.earlier.round_robin.keyed_lanes import KeyedTenantQueues
 from raftsched.state.scheduler.lanes import KEY_BITS, KEY_MASK
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring, order_after
-from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue
 
 # For each tenant that `_search` tries in vain, it looks up the next tenant of this many lanes.
 _LOOKUPS_PER_MISS = 16
@@ -30,7 +31,7 @@ class EasedLanes:
     round-robin has not reached `_furthest` yet. It is None once the pass is complete.
     """
 
-    def __init__(self, ready: TenantQueues, barred: set[LaneGroup], allowance: Allowance, start: int) -> None:
+    def __init__(self, ready: KeyedTenantQueues, barred: set[LaneGroup], allowance: Allowance, start: int) -> None:
         self._ready = ready
         self._barred = barred
         self._allowance = allowance

@@ -1,4 +1,4 @@
-"""How a queue's executions are divided among priorities, weighted tenants and handlers, and the longest waits."""
+"""How levels 4 and 5 divide a queue's executions among priorities, weighted tenants and handlers."""
 
 from collections import Counter
 from pathlib import Path
@@ -9,15 +9,21 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
+from raftsched.state.earlier.round_robin.keyed_lanes import MOST_OPEN_SHARERS
 from raftsched.state.earlier.scheduler.round_robin import LOWER_PRIORITY_EVERY
 from raftsched.state.results import Leased, LimitStored
 from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring
-from raftsched.state.scheduler.tenant_queues import MOST_OPEN_SHARERS
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import Node, create_command
 from tests.unit.state.support.workers import open_with
+
+
+@pytest.fixture
+def node_level() -> int:
+    return levels.LEVEL_5
 
 
 def put_weight(node: Node, tenant: str, weight: int) -> None:
@@ -127,7 +133,7 @@ def test_a_lease_cut_short_by_payloads_does_not_invert_priorities(node: Node) ->
 )
 def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict[int, int], limits: list[int]) -> None:
     with TemporaryDirectory() as directory:
-        node = Node(Path(directory) / "state")
+        node = Node(Path(directory) / "state", level=levels.LEVEL_5)
         for priority, count in ready.items():
             node.create(count, priority=priority)
         node.fire(10_000)
@@ -157,7 +163,7 @@ def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict
 def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: list[int]) -> None:
     def shares(parts: list[int]) -> tuple[Counter[int], Counter[str]]:
         with TemporaryDirectory() as directory:
-            node = Node(Path(directory) / "state")
+            node = Node(Path(directory) / "state", level=levels.LEVEL_5)
             put_weight(node, "b", 3)
             for priority in (9, 4, 0):
                 for tenant in ("a", "b"):

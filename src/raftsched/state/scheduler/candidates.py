@@ -1,0 +1,167 @@
+"""Finds the lanes of one priority that compete for a lease, and throttles the blocked ones that it meets.
+
+The work of a lease must not grow with the number of waiting tenants. A lease therefore compares only a *window* of
+them, and the next lease continues with the following tenants. A window is larger than the lease, and usually has all
+tenants.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import cached_property, partial
+from itertools import chain
+from operator import itemgetter
+
+import numpy as np
+
+from raftsched.state.scheduler.cursors import LAST, USED
+from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
+from raftsched.state.scheduler.limits import Allowance, flow_slot, tenant_slot
+from raftsched.state.scheduler.ring import order_after
+from raftsched.state.scheduler.shares.rule import ordered
+from raftsched.state.scheduler.shares.tiers import Lanes
+from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
+from raftsched.state.scheduler.throttles import Waiter
+from raftsched.store import arrays
+
+# A window has this many more tenants than the priority gets executions. With fewer than the highest weight, a tenant
+# with that weight would not be in enough windows to get its share.
+SPARE_TENANTS = 128
+_FIRST_ENTRY = itemgetter(slice(ENTRY_BYTES))
+
+
+class Window:
+    """The competing tenants of one priority, during one pass of a lease (selector.py).
+
+    Invariant: only tenants that can give an execution count, so a window does not depend on what was throttled before.
+    """
+
+    def __init__(
+        self,
+        rank: int,
+        ready: TenantQueues,
+        foreign: set[LaneGroup],
+        cursors: Mapping[int, int],
+        allowance: Allowance,
+        wait: Callable[[int, Waiter], None],
+    ) -> None:
+        """`foreign` has the lane groups that the worker cannot run.
+
+        `wait` is called for whatever is throttled, with the slot of the exhausted limit and the callback that ends it.
+        """
+        self.rank, self.ready = rank, ready
+        self._allowance, self._wait = allowance, wait
+        if allowance.limited:
+            self._throttle_handlers()
+        # The lane groups that this lease skips, and those in which a tenant's lane may have a limit of its own.
+        self._barred = foreign | ready.throttled_groups
+        self._paced = [one for one in ready.groups.values() if one.handler_id in allowance.paced_handlers]
+        # The window begins after `_start`, and has been searched up to `_position`. `_left` is explained in `cursors`.
+        self._left = cursors.get(USED, 0)
+        self._start = self._position = cursors[LAST] if self._left else -1
+        # Whether the window has every tenant that can give an execution.
+        self.is_complete = False
+        self._is_new = True
+        # The tenants, and the lanes of each that can give an execution.
+        self.tenants: list[TenantQueue] = []
+        self.lanes: list[Mapping[int, Entries]] = []
+
+    @property
+    def supply(self) -> int:
+        """The number of executions that the priority could give, if no tenant were at a limit."""
+        return sum([group.count for group in self.ready.groups.values() if group not in self._barred])
+
+    def extend_to(self, size: int) -> None:
+        ready, allowance, start, misses = self.ready, self._allowance, self._start, 0
+        has_limits = allowance.has_default or allowance.limited
+        while len(self.tenants) < size and not self.is_complete:
+            # Any number of tenants may have only barred lanes. After a miss for each unbarred lane group, it is cheaper
+            # to look up the next tenant of each.
+            if self._barred and misses >= len(self._unbarred):
+                found, misses = self._next_unbarred(), 0
+            else:
+                found = ready.open_tenants.following(self._position, 1 if self._barred else size - len(self.tenants))
+            self.is_complete = not found
+            for tenant in found:
+                if not self._is_new and (tenant <= start, tenant) <= (self._position <= start, self._position):
+                    self.is_complete = True
+                    break
+                self._position, self._is_new, queue = tenant, False, ready.tenants[tenant]
+                if own := self._open_lanes(queue) if has_limits or self._barred else queue.lanes:
+                    self.tenants.append(queue)
+                    self.lanes.append(own)
+                else:
+                    misses += 1
+
+    def cursors(self) -> dict[int, int]:
+        """Returns where the next window begins: after the tenant LAST, unless USED is 0.
+
+        New tenants have the highest ids, and could keep the windows from ever returning to the first. USED therefore
+        counts down, from twice the number of tenants at the start of the cycle.
+        """
+        is_new_cycle = not self._left or self._position < self._start
+        left = (2 * len(self.ready.tenants) if is_new_cycle else self._left) - len(self.tenants)
+        return {} if self.is_complete else {LAST: self._position, USED: max(left, 0)}
+
+    def throttle_tenant(self, queue: TenantQueue) -> None:
+        self.ready.throttle_tenant(queue)
+        self._wait(tenant_slot(queue.tenant), (self.ready.unthrottle_tenant, queue.tenant))
+
+    def _throttle_handlers(self) -> None:
+        ready, allowance = self.ready, self._allowance
+        for slot in filter(allowance.limited.__contains__, ready.groups_by_handler):
+            for number in () if allowance.left(slot) else ready.groups_by_handler[slot]:
+                ready.throttled_groups.add(ready.groups[number])
+                self._wait(slot, (ready.unthrottle_group, number))
+
+    @cached_property
+    def _unbarred(self) -> set[int]:
+        return {group.keyless_lane for group in self.ready.groups.values() if group not in self._barred}
+
+    def _next_unbarred(self) -> list[int]:
+        found = (self.ready.next_tenant_with(lane >> KEY_BITS, self._position) for lane in self._unbarred)
+        return sorted([one for one in found if one is not None], key=partial(order_after, self._position))[:1]
+
+    def _open_lanes(self, queue: TenantQueue) -> Mapping[int, Entries]:
+        allowance, slot = self._allowance, tenant_slot(queue.tenant)
+        if (allowance.has_default or slot in allowance.limited) and not allowance.left(slot):
+            self.throttle_tenant(queue)
+            return {}
+        for group in self._paced:
+            lane, slot = group.keyless_lane, flow_slot(queue.tenant, group.handler_id)
+            if slot in allowance.limited and lane in queue.open_lanes and not allowance.left(slot):
+                self.ready.throttle_lane(queue, lane)
+                self._wait(slot, (self.ready.unthrottle_lane_of, lane | queue.tenant))
+        if not self._barred and not queue.throttled_lanes:
+            return queue.lanes
+        throttled = queue.throttled_lanes or ()
+        return {lane: queue.lanes[lane] for lane in queue.lanes.keys() & self._unbarred if lane not in throttled}
+
+
+class Candidates:
+    """The lanes of some windows, as columns. The lanes of a tenant are in order of their oldest executions."""
+
+    def __init__(self, windows: list[Window], allowance: Allowance) -> None:
+        self.windows = windows
+        self.tenants = [*chain(*[window.tenants for window in windows])]
+        own = [*chain(*[window.lanes for window in windows])]
+        self.lane_ids = [*chain(*own)]
+        entries = [*chain(*[lanes.values() for lanes in own])]
+        # For each lane: the position of its tenant in `tenants`, and of its window in `windows`.
+        self.tenant_at = arrays.id_range(0, len(own)).repeat([*map(len, own)])
+        self.window_at = arrays.id_range(0, len(windows)).repeat([len(one.tenants) for one in windows])[self.tenant_at]
+        groups = {group.keyless_lane: group.packed_ids for one in windows for group in one.ready.groups.values()}
+        handlers, namespaces = arrays.unpack(b"".join(map(groups.__getitem__, self.lane_ids))).reshape(-1, 2).T
+        tenants = [queue.tenant for queue in self.tenants]
+        has_weights = allowance.weights or allowance.has_default
+        oldest = arrays.ints(np.frombuffer(b"".join(map(_FIRST_ENTRY, entries)), ENTRY)["execution"])
+        # The position in `lane_ids`, whose order differs between replicas.
+        self.id_at = ordered(self.tenant_at, oldest - oldest.min())
+        self.lanes = Lanes(
+            queue=arrays.ints([window.ready.queue for window in windows])[self.window_at],
+            rank=arrays.ints([window.rank for window in windows])[self.window_at],
+            tenant=arrays.ints(tenants)[self.tenant_at],
+            weight=arrays.ints([*map(allowance.weight, tenants)] if has_weights else [1] * len(own))[self.tenant_at],
+            handler=handlers[self.id_at],
+            namespace=namespaces[self.id_at],
+            ready=np.fromiter(map(len, entries), np.int64, len(entries))[self.id_at] // ENTRY_BYTES,
+            oldest=oldest[self.id_at],
+        )

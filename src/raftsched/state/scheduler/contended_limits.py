@@ -1,0 +1,109 @@
+"""Fits the lanes that have won slots into their limits, and divides each exhausted limit by the fair shares.
+
+Slots alone would not divide a limit fairly. For example, two tenants wait for a handler with a concurrency of 1, and
+one of them fills its share of the slots with other work. The other tenant would then win that place every time. So if
+a lease exhausts a limit, the slots that its lanes have won are divided again among them, by the limit's own ledger.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from raftsched.state.scheduler.limits import Allowance, flow_slot, handler_slot, queue_slot, tenant_slot
+from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.ledgers import Resource, ledgers_of
+from raftsched.state.scheduler.shares.tiers import Division, Lanes, runs_of
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask
+
+_ID_MASK = (1 << 32) - 1
+
+
+class _Scope(NamedTuple):
+    """The limits of one scope that apply to any of the lanes."""
+
+    resource: Resource
+    # For each limit: the id of what it applies to, its slot (limits.py), and its remaining capacity.
+    ids: Ints
+    slots: list[int]
+    capacity: Ints
+    # The positions of the limited lanes, limit after limit, and the position of each one's limit.
+    lanes: Ints
+    limit: Ints
+
+    def sums(self, counts: Ints) -> Ints:
+        return np.add.reduceat(counts[self.lanes], arrays.run_starts(self.limit))
+
+
+class LimitedLanes:
+    """The limits of queues, tenants and handlers during one pass of a lease. Counts have an item for each lane."""
+
+    def __init__(self, lanes: Lanes, allowance: Allowance, accounts: Accounts) -> None:
+        self._lanes, self._allowance, self._accounts = lanes, allowance, accounts
+        self._scopes = [*self._find_scopes()] if allowance.limited or allowance.has_default else []
+        # The most that each lane could give if it were alone.
+        self.supply = lanes.ready.copy()
+        for scope in self._scopes:
+            self.supply[scope.lanes] = np.minimum(self.supply[scope.lanes], scope.capacity[scope.limit])
+        # The divisions to charge, each with the positions of its lanes.
+        self.divisions: list[tuple[Division, Ints]] = []
+
+    def fit(self, won: Ints) -> Ints:
+        """Returns counts that exceed no limit, and add up to at most as many as were `won`."""
+        counts, supply = won.copy(), self.supply.copy()
+        for scope in self._scopes:
+            if np.count_nonzero(is_exhausted := scope.sums(counts) >= scope.capacity):
+                self.divisions += self._divide(scope, is_exhausted, supply, counts)
+                divided = scope.lanes[is_exhausted[scope.limit]]
+                supply[divided] = counts[divided]
+        # A later division may have moved executions under a limit that was not exhausted before.
+        for scope in self._scopes[:-1]:
+            self._divide(scope, scope.sums(counts) > scope.capacity, counts.copy(), counts)
+        return counts
+
+    def spend(self, counts: Ints) -> set[int]:
+        """Subtracts the counts from the allowance, and returns the slots of the limits that they exhaust."""
+        return {
+            slot
+            for scope in self._scopes
+            for slot, count in zip(scope.slots, scope.sums(counts).tolist(), strict=True)
+            if count and not self._allowance.spend(slot, count)
+        }
+
+    def _divide(self, scope: _Scope, is_wanted: Mask, supply: Ints, counts: Ints) -> list[tuple[Division, Ints]]:
+        """Divides the capacity of the flagged limits, as far as several lanes compete for it. Changes `counts`."""
+        is_contended = is_wanted & (scope.sums(supply) > scope.capacity)
+        if not len(limits := is_contended.nonzero()[0]):
+            return []
+        is_own = is_contended[scope.limit] & (supply[scope.lanes] > 0)
+        own, ids = scope.lanes[is_own], scope.ids[limits]
+        ledger_keys = np.where(
+            [self._allowance.is_bound_by_concurrency(scope.slots[at]) for at in limits.tolist()],
+            ledgers_of(scope.resource, ids),
+            ledgers_of(Resource.RATE, ledgers_of(scope.resource, ids)),
+        )
+        self._accounts.prepare(scope.resource)
+        division, (_, ledger) = Division(self._accounts, ledger_keys), runs_of(scope.limit[is_own])
+        counts[own] = division.among(ledger, self._lanes.take(own), supply[own], scope.capacity[limits])
+        return [(division, own)]
+
+    def _find_scopes(self) -> Iterator[_Scope]:
+        lanes = self._lanes
+        if self._allowance.paced_handlers:
+            flows = lanes.handler << 32 | lanes.tenant
+            flows *= arrays.is_among(lanes.handler, arrays.ints([*self._allowance.paced_handlers]))
+            yield from self._scope(Resource.RATE, flows, lambda flow: flow_slot(flow & _ID_MASK, flow >> 32 & _ID_MASK))
+        yield from self._scope(Resource.HANDLER, lanes.handler, handler_slot)
+        yield from self._scope(Resource.TENANT, lanes.tenant, tenant_slot)
+        yield from self._scope(Resource.QUEUE, lanes.queue, queue_slot)
+
+    def _scope(self, resource: Resource, ids: Ints, slot_of: Callable[[int], int]) -> Iterator[_Scope]:
+        allowance = self._allowance
+        limited = arrays.distinct(ids).tolist()
+        if not (resource == Resource.TENANT and allowance.has_default):
+            limited = [one for one in limited if slot_of(one) in allowance.limited]
+        if slots := [*map(slot_of, limited)]:
+            (lanes,) = arrays.is_among(ids, arrays.ints(limited)).nonzero()
+            lanes, capacity = lanes[ids[lanes].argsort(kind="stable")], arrays.ints([*map(allowance.left, slots)])
+            yield _Scope(resource, arrays.ints(limited), slots, capacity, lanes, runs_of(ids[lanes])[1])

@@ -1,0 +1,237 @@
+"""Makes concurrency keys behave as locks: the executions of a key wait for it in order of id, and only then for a slot.
+
+A *key queue* has the ready executions of one key and priority, whatever their queue, tenant and handler. The first
+ones, for which the key has capacity, are *admitted*: they are also in the lanes, like executions without a key. So a
+handler gets the same share with a million keys as with none.
+"""
+
+import struct
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice, pairwise
+
+import numpy as np
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.sums import add_count
+from raftsched.state.scheduler import lanes
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.queues.ready_blocks import LARGE_LANE, READY
+
+# An execution in a key queue: its entry for a lane, and the other fields of its READY record.
+WAITER = np.dtype([*lanes.ENTRY.descr, *(field for field in READY.descr if field[0] != "execution")])
+WAITER_BYTES = WAITER.itemsize
+# Reads the queue, and the limit and rate of the key, from a WAITER.
+_TERMS = struct.Struct(">12xI9xII")
+# A key queue admits no more than one lease can take, which bounds the work of a change.
+_MOST_ADMITTED = 4_000
+_SHORT_BYTES = 64 * WAITER_BYTES
+
+# Returns how many more executions a key admits, given the key, and the queue, limit and rate of its first execution.
+Capacity = Callable[[int, int, int, int], int]
+
+
+class KeyQueues:
+    """The key queues of one ready queue. The core thread changes them, and other threads iterate only over copies.
+
+    After `add`, `remove` or `review`, the caller must call `admit`, and change the lanes as that says.
+
+    Invariant: between commands, what is admitted follows from the stored state alone, as it does after a restart.
+    """
+
+    def __init__(self, handler_name: Callable[[int], str]) -> None:
+        self._handler_name = handler_name
+        # By rank and key: the packed waiters in order of id. No dict and no key queue is empty.
+        self._waiters: dict[int, dict[int, lanes.Entries]] = {}
+        # By rank and key: the number of admitted waiters, unless all are admitted.
+        self._admitted: dict[int, dict[int, int]] = {}
+        # By rank and key, for the key queues that `admit` must visit: the waiters that were admitted before.
+        self._changed: dict[int, dict[int, bytes]] = {}
+        # By (queue, handler, namespace): the number of waiters that are not admitted. Holds no zeros.
+        self.blocked: dict[tuple[int, str, int], int] = {}
+        # The (rank, key) of the key queues with at least `lanes.FULL` waiters.
+        self.full: set[tuple[int, int]] = set()
+
+    def __bool__(self) -> bool:
+        return bool(self._waiters)
+
+    def add(self, records: Records, blocks: Ints | int) -> None:
+        """Adds READY records that have keys, with the handles of their ready blocks."""
+        self._count_blocked(records, 1)
+        for rank, keys, parts in _by_key(records, blocks):
+            queues = self._waiters.setdefault(rank, {})
+            self._note(rank, keys)
+            for key, more in zip(keys, parts, strict=True):
+                found = lanes.merged(queues[key], more, WAITER) if key in queues else more
+                queues[key] = bytearray(found) if len(found) > _SHORT_BYTES and isinstance(found, bytes) else found
+
+    def remove(self, records: Records) -> Records:
+        """Removes the executions of READY records, and returns their waiters. Raises ImpossibleState."""
+        self._count_blocked(records, -1)
+        removed = []
+        for rank, keys, parts in _by_key(records, 0):
+            if not (queues := self._waiters.get(rank, {})).keys() >= set(keys):
+                raise ImpossibleState("an execution is PENDING but not in the ready queue")
+            self._note(rank, keys)
+            for key, unwanted in zip(keys, parts, strict=True):
+                queues[key], gone = lanes.without(queues[key], unwanted, WAITER)
+                removed.append(gone)
+        return _unpack(removed)
+
+    def review(self, keys: Collection[int]) -> None:
+        """Notes keys whose capacity may have changed."""
+        for rank, queues in self._waiters.items():
+            if present := [*filter(queues.__contains__, keys)]:
+                self._note(rank, present)
+
+    def _note(self, rank: int, keys: Iterable[int]) -> None:
+        changed, queues = self._changed.setdefault(rank, {}), self._waiters[rank]
+        self._admitted.setdefault(rank, {})
+        for key in keys:
+            if key not in changed:
+                changed[key] = self._admitted_of(rank, key) if key in queues else b""
+
+    def _admitted_of(self, rank: int, key: int) -> bytes:
+        return bytes(self._waiters[rank][key][: self._admitted[rank].get(key, _MOST_ADMITTED) * WAITER_BYTES])
+
+    @property
+    def has_changed(self) -> bool:
+        return bool(self._changed)
+
+    def admit(self, capacity: Capacity) -> tuple[Records, Records]:
+        """Visits the changed key queues. Returns the waiters that they admitted before, and those that they do now."""
+        before: list[bytes] = []
+        after: list[lanes.Entries] = []
+        for rank, changed in self._changed.items():
+            queues, admitted = self._waiters[rank], self._admitted[rank]
+            before += changed.values()
+            for key in changed:
+                admitted.pop(key, None)
+                if (size := len(waiters := queues[key]) // WAITER_BYTES) >= lanes.FULL:
+                    self.full.add((rank, key))
+                elif self.full:
+                    self.full.discard((rank, key))
+                if not size:
+                    del queues[key]
+                    continue
+                queue, limit, rate = _TERMS.unpack_from(waiters)
+                count = max(0, min(size, _MOST_ADMITTED, capacity(key, queue, limit & ~LARGE_LANE, rate)))
+                if count > 1:
+                    count = _count_alike(waiters[: count * WAITER_BYTES])
+                if count < size:
+                    admitted[key] = count
+                after.append(waiters[: count * WAITER_BYTES])
+            if not queues:
+                del self._waiters[rank], self._admitted[rank]
+        self._changed = {}
+        found = _unpack(before), _unpack(after)
+        self._count_blocked(found[0], 1)
+        self._count_blocked(found[1], -1)
+        return found
+
+    def _count_blocked(self, records: Records, sign: int) -> None:
+        columns = (records[field].tolist() for field in ("queue", "handler", "namespace"))
+        for (queue, handler, namespace), count in Counter(zip(*columns, strict=True)).items():
+            add_count(self.blocked, (queue, self._handler_name(handler), namespace), sign * count)
+
+    def contested(self, keys: Collection[int]) -> set[int]:
+        """Returns those of the keys for which several priorities wait."""
+        found: Counter[int] = Counter()
+        for queues in self._waiters.values() if len(self._waiters) > 1 else ():
+            found.update(filter(queues.__contains__, keys))
+        return {key for key, count in found.items() if count > 1}
+
+    def admitted(self, keys: Collection[int]) -> Records:
+        """Returns the admitted waiters of these keys, in no particular order."""
+        return _unpack([self._admitted_of(rank, k) for rank, own in self._waiters.items() for k in keys if k in own])
+
+    # --- reading, on any thread ---
+
+    def waiters(self, rank: int, key: int, most: int) -> Records:
+        """Returns the first waiters of a key queue."""
+        return _unpack([self._waiters.get(rank, {}).get(key, b"")[: most * WAITER_BYTES]])
+
+    def first_before_blocked(self, rank: int, key: int) -> int:
+        """Returns the first execution of a key queue that has not admitted all, or else 0."""
+        return lanes.oldest(self.waiters(rank, key, 1).tobytes()) if key in self._admitted.get(rank, ()) else 0
+
+    def size(self, rank: int, key: int) -> int:
+        return len(self._waiters.get(rank, {}).get(key, b"")) // WAITER_BYTES
+
+    def first_blocked(self) -> Iterator[Records]:
+        """Yields the first waiter that is not admitted of each key queue that has one, in parts."""
+        for rank, admitted in sorted(self._admitted.copy().items()):
+            queues, items = self._waiters.get(rank, {}), iter(admitted.copy().items())
+            while part := [*islice(items, _MOST_ADMITTED)]:
+                yield _unpack([queues.get(key, b"")[n * WAITER_BYTES : (n + 1) * WAITER_BYTES] for key, n in part])
+
+    def copy(self) -> Iterator[tuple[Records, Records]]:
+        """Returns all waiters as they are at this call, in parts. Each part comes with its admitted waiters."""
+        ranks = [(own.copy(), self._admitted.get(rank, {}).copy()) for rank, own in self._waiters.copy().items()]
+
+        def parts() -> Iterator[tuple[Records, Records]]:
+            for queues, admitted in ranks:
+                items = iter(queues.items())
+                while part := dict(islice(items, _MOST_ADMITTED)):
+                    leading = (one[: admitted.get(key, _MOST_ADMITTED) * WAITER_BYTES] for key, one in part.items())
+                    yield _unpack(map(bytes, part.values())), _unpack(leading)
+
+        return parts()
+
+
+def as_ready(waiters: Records) -> Records:
+    return _converted(waiters, READY)
+
+
+def without_keys(waiters: Records) -> Records:
+    """Returns the READY records under which admitted waiters are in the lanes."""
+    records = as_ready(waiters)
+    records["concurrency_limit"] = arrays.ints(records["concurrency_limit"]) & LARGE_LANE
+    records["concurrency_key"] = records["concurrency_rate"] = 0
+    return records
+
+
+def entries_by_priority(waiters: Records) -> Iterator[tuple[int, int, Records]]:
+    """Yields (queue, rank, entries for lanes)."""
+    entries = waiters[["execution", "block"]].astype(lanes.ENTRY)
+    for place, own in arrays.positions_by_value(arrays.ints(waiters["queue"]) << 8 | arrays.ints(waiters["rank"])):
+        yield *divmod(place, 1 << 8), entries.take(own)
+
+
+def except_for(records: Records, ids: Records) -> Records:
+    """Returns the records whose executions are not among the `ids`."""
+    if not len(records) or not len(ids):
+        return records
+    return records.compress(~arrays.is_among(arrays.ints(records["execution"]), arrays.ints(ids)))
+
+
+def _converted(records: Records, dtype: np.dtype[np.void]) -> Records:
+    found = np.empty(len(records), dtype)
+    for field in READY.names or ():
+        found[field] = records[field]
+    return found
+
+
+def _unpack(parts: Iterable[lanes.Entries]) -> Records:
+    return np.frombuffer(b"".join(parts), WAITER)
+
+
+def _by_key(records: Records, blocks: Ints | int) -> Iterator[tuple[int, list[int], list[bytes]]]:
+    """Yields each rank of some READY records with its keys, and the packed waiters of each key."""
+    waiters = _converted(records, WAITER)
+    waiters["block"] = blocks
+    places = arrays.ints(waiters["rank"]) << lanes.KEY_BITS | arrays.ints(waiters["concurrency_key"])
+    order = np.lexsort((arrays.ints(waiters["execution"]), places))
+    packed, starts = waiters.take(order).tobytes(), arrays.run_starts(places[order])
+    parts = [packed[start:stop] for start, stop in pairwise([*(starts * WAITER_BYTES).tolist(), len(packed)])]
+    ranks, keys = np.divmod(places[order[starts]], 1 << lanes.KEY_BITS)
+    for start, stop in arrays.runs(ranks):
+        yield ranks.item(start), keys[start:stop].tolist(), parts[start:stop]
+
+
+def _count_alike(packed: lanes.Entries) -> int:
+    """Counts the leading waiters that state the same limit and rate. A waiter with others must first come to lead."""
+    waiters = np.frombuffer(packed, WAITER)
+    limits, rates = waiters["concurrency_limit"], waiters["concurrency_rate"]
+    return int(((limits != limits[0]) | (rates != rates[0])).argmax()) or len(waiters)

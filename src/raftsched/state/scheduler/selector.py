@@ -1,0 +1,180 @@
+"""Chooses the executions of one lease, and takes them out of their lanes. The package's docstring has the steps."""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Protocol
+
+import numpy as np
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.scheduler import candidates, key_queues
+from raftsched.state.scheduler.candidates import Candidates, Window
+from raftsched.state.scheduler.contended_keys import KeyedWinners
+from raftsched.state.scheduler.contended_limits import LimitedLanes
+from raftsched.state.scheduler.cursors import SHARED, Cursors
+from raftsched.state.scheduler.key_queues import KeyQueues
+from raftsched.state.scheduler.lanes import ENTRY, ENTRY_BYTES, KEY_BITS, Entries
+from raftsched.state.scheduler.limits import Allowance, tenant_slot
+from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.shares import ledgers
+from raftsched.state.scheduler.shares.accounts import Accounts
+from raftsched.state.scheduler.shares.ledgers import Resource
+from raftsched.state.scheduler.shares.rule import WHOLE
+from raftsched.state.scheduler.shares.tiers import Division
+from raftsched.state.scheduler.tenant_queues import TenantQueues
+from raftsched.state.scheduler.throttles import Waiter
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask, Records
+
+# Each pass takes something, and nearly all leases need only one or two. This bounds the work of the others.
+_MOST_PASSES = 32
+
+
+class Source(Protocol):
+    """The parts of ReadyQueue (ready.py) that a selection needs."""
+
+    suspicion: int
+    accounts: Accounts
+    cursors: Cursors
+    key_queues: KeyQueues
+
+    def open_priorities(self, queue: int, allowance: Allowance) -> Mapping[int, TenantQueues]: ...
+    def wait(self, queue: int, allowance: Allowance, slot: int, waiter: Waiter) -> None: ...
+    def read_records(self, ids: Ints) -> Records: ...
+    def can_run(self, handlers: HandlerSet, records: Records) -> Mask: ...
+    def readmit(self, popped: Records, allowance: Allowance) -> None: ...
+
+
+class Selector:
+    """Fills `selection` in *passes*. A further pass gives out the slots whose winners limits or keys have stopped."""
+
+    def __init__(
+        self, source: Source, selection: Selection, queues: Sequence[int], handlers: HandlerSet, session: int
+    ) -> None:
+        self._source, self._accounts = source, source.accounts
+        self._selection, self._allowance = selection, selection.allowance
+        self._queues, self._handlers, self._session = queues, handlers, session
+        self._pool = source.accounts.pools.of_lease(session, handlers)
+        # What the earlier passes have taken. The accounts count it as held until the selection is complete.
+        self._held: list[tuple[Ints, Ints]] = []
+
+    def take(self, limit: int) -> None:
+        left, selection = limit, self._selection
+        served: list[tuple[Division, Ints]] = []
+        for _ in range(_MOST_PASSES):
+            if not left or not (windows := self._windows()):
+                break
+            for division, counts in served:
+                self._held.append((division.held_paths(counts), counts[counts > 0]))
+                self._accounts.hold(*self._held[-1])
+            served = self._pass(windows, left, limit)
+            selection.charged += [division.charge(counts, self._allowance.now_ms) for division, counts in served]
+            left = limit - sum(map(len, selection.parts.values())) // ENTRY_BYTES
+        for paths, counts in self._held:
+            self._accounts.hold(paths, -counts)
+        order = sorted(selection.parts, key=lambda place: (self._queues.index(place[0]), place[1]))
+        selection.parts = {place: selection.parts[place] for place in order}
+
+    def _windows(self) -> list[Window]:
+        """Returns a window with one tenant for each priority that can give an execution."""
+        source, found = self._source, []
+        for queue in self._queues:
+            for rank, ready in sorted(source.open_priorities(queue, self._allowance).items()):
+                if ready.open_tenants.size:
+                    place, foreign = self._place(ready, rank), ready.foreign_groups(self._handlers)
+                    cursors = self._selection.cursors.get(place) or source.cursors.get(*place)
+                    wait = partial(source.wait, queue, self._allowance)
+                    found.append(Window(rank, ready, foreign, cursors, self._allowance, wait))
+                    found[-1].extend_to(1)
+        return [window for window in found if window.tenants]
+
+    def _place(self, ready: TenantQueues, rank: int) -> tuple[tuple[int, int, int], bytes]:
+        """Returns the scope and the worker group of a window's cursors."""
+        worker_group = self._handlers.digest if ready.foreign_groups(self._handlers) else SHARED
+        return (self._source.suspicion, ready.queue, rank), worker_group
+
+    def _pass(self, windows: list[Window], wanted: int, limit: int) -> list[tuple[Division, Ints]]:
+        """Takes up to `wanted` executions. Returns the divisions that it has made, with each lane's final count."""
+        allowance, granted = self._allowance, arrays.ints([window.supply for window in windows])
+        slots = None
+        if granted.sum() > wanted:
+            slots = self._division_of_slots(wanted, limit)
+            queues, ranks = np.array([(window.ready.queue, window.rank) for window in windows], np.int64).T
+            granted = slots.among_priorities(np.zeros_like(ranks), queues, ranks, granted, arrays.ints([wanted]))
+        elif self._accounts.table and not (self._source.suspicion or self._selection.charged):
+            self._accounts.close_if_quiet(self._ledger().item(), allowance.now_ms)
+        for window, count in zip(windows, granted.tolist(), strict=True):
+            # A priority without a slot can still get one from a limit that it waits for.
+            if count or allowance.limited or allowance.has_default:
+                window.extend_to(count + candidates.SPARE_TENANTS)
+            if count and (moved := window.cursors()):
+                self._selection.cursors[self._place(window.ready, window.rank)] = moved
+        found = Candidates(windows, allowance)
+        limits = LimitedLanes(found.lanes, allowance, self._accounts)
+        won = slots.among_lanes(found.window_at, found.lanes, limits.supply, granted) if slots else limits.supply
+        counts, served = self._pop(found, limits.fit(won), limits)
+        served += [(division, counts[own]) for division, own in limits.divisions]
+        return [*served, (slots, counts)] if slots else served
+
+    def _ledger(self) -> Ints:
+        return ledgers.ledgers_of(Resource.WORKER_POOL, arrays.ints([self._pool]))
+
+    def _division_of_slots(self, wanted: int, limit: int) -> Division:
+        accounts, ledger = self._accounts, self._ledger()
+        accounts.prepare(Resource.WORKER_POOL)
+        (held,), (running,) = accounts.held(ledger).tolist()
+        slots = accounts.pools.slots(self._pool) + (0 if accounts.pools.has_stated_slots(self._session) else limit)
+        return Division(accounts, ledger, min(WHOLE, WHOLE * max(1, slots - running) // (held - running + wanted)))
+
+    def _pop(self, found: Candidates, counts: Ints, limits: LimitedLanes) -> tuple[Ints, list[tuple[Division, Ints]]]:
+        """Moves executions from the lanes to the selection. Returns the counts that keys allow, and their division."""
+        (served,) = counts.nonzero()
+        popped: list[Entries] = []
+        columns = found.id_at[served], found.window_at[served], found.tenant_at[served], counts[served]
+        for at, window, tenant, count in zip(*[column.tolist() for column in columns], strict=True):
+            ready, lane = found.windows[window].ready, found.lane_ids[at]
+            popped.append(ready.pop(found.tenants[tenant], ready.groups[lane >> KEY_BITS], lane, count))
+        entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
+        if self._source.key_queues:
+            return self._fit_keys(found, entries, owners, limits)
+        self._keep(found, entries, owners, limits)
+        return counts, []
+
+    def _keep(self, found: Candidates, entries: Records, owners: Ints, limits: LimitedLanes) -> None:
+        """Adds entries to the selection, and subtracts them from their limits. `owners` has the lane of each."""
+        for start, stop in arrays.runs(found.window_at[owners]):
+            window = found.windows[found.window_at[owners[start]]]
+            self._selection.add(window.ready.queue, window.rank, entries[start:stop])
+        if exhausted := limits.spend(np.bincount(owners, minlength=len(found.lane_ids))):
+            # Throttling at once spares a later lease a whole cycle of exhausted tenants.
+            for window in found.windows:
+                for queue in window.tenants:
+                    if tenant_slot(queue.tenant) in exhausted and queue.lanes:
+                        window.throttle_tenant(queue)
+
+    def _fit_keys(
+        self, found: Candidates, entries: Records, owners: Ints, limits: LimitedLanes
+    ) -> tuple[Ints, list[tuple[Division, Ints]]]:
+        source, served = self._source, []
+        records = source.read_records(arrays.ints(entries["execution"]))
+        is_kept = records["concurrency_key"] == 0
+        (positions,) = (~is_kept).nonzero()
+        winners = KeyedWinners(keyed := records.take(positions), source.key_queues, self._allowance)
+        is_kept[positions] = winners.is_taken
+        self._keep(found, entries.compress(is_kept), owners[is_kept], limits)
+        if winners.contended:
+            waiters, division, counts = winners.divide(self._accounts, self._can_run)
+            served.append((division, counts))
+            for queue, rank, own in key_queues.entries_by_priority(waiters):
+                self._selection.add(queue, rank, own)
+            source.key_queues.remove(key_queues.as_ready(waiters))
+            # The lanes that have won these slots pay for them.
+            is_kept[positions] |= winners.is_contended
+        if len(keyed):
+            source.key_queues.remove(keyed.compress(winners.is_taken))
+            source.readmit(keyed, self._allowance)
+        return np.bincount(owners[is_kept], minlength=len(found.lane_ids)), served
+
+    def _can_run(self, waiters: Records) -> Mask:
+        is_served = arrays.is_among(arrays.ints(waiters["queue"]), arrays.ints(self._queues))
+        return is_served & self._source.can_run(self._handlers, waiters)

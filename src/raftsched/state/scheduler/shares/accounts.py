@@ -1,0 +1,247 @@
+"""Keeps what each member of a ledger (ledgers.py) holds, and how much time it has used.
+
+An account has these columns (store/queues/account_rows.py). Times are in units of 1 / PER_MS milliseconds.
+
+* USED: the member's virtual time, which grows by its slot time divided by its weight. A lease is charged the expected
+  time at once (tiers.py), and the charge is corrected when the lease ends.
+* CLOCK: the virtual time of the members below this account. One that is behind it, or has no account, counts as being
+  at it, so an idle member saves up no credit. Virtual times wrap around, and only their differences have a meaning.
+* COST: the expected slot time of one execution. It is the mean of about SAMPLES recent ones, or else a guess.
+* PEAK: the longest recent slot time of one execution.
+* WEIGHT, CHARGED_MS: the weight and the time of the latest charge. LEDGER: the key of the root.
+
+Only a lease that has to choose opens accounts. A cluster without a backlog therefore has none, and pays nothing here.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import compress
+
+import numpy as np
+
+from raftsched.model.limits import HOUR_MS
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.scheduler.shares import ledgers
+from raftsched.state.scheduler.shares.ledgers import RESOURCE_MASK, Resource
+from raftsched.state.scheduler.shares.sorted_table import SortedTable
+from raftsched.state.scheduler.shares.worker_pools import WorkerPools
+from raftsched.store import arrays, rows
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.queues.account_rows import CHARGED_MS, COLUMNS, COST, LEDGER, PEAK, ROW_BITS, SAMPLES, USED, WEIGHT
+from raftsched.store.queues.ready_blocks import LOWEST_RANK
+from raftsched.store.writer import Writer
+
+# The weights of priorities, and the usual ones of tenants, divide this without a remainder.
+PER_MS = 45_360
+# An execution counts as at most this long, which keeps all sums within 64 bits.
+LONGEST_MS = 6 * HOUR_MS
+# Earlier executions weigh at most this much in a new COST.
+_MOST_SAMPLES = 3
+# Beyond this many accounts, the quarter that was charged longest ago is removed.
+MAX_ACCOUNTS = 65_536
+# Contention is over once no lease has had to choose for this long, and one finds no backlog.
+QUIET_MS = 10_000
+
+
+class Accounts:
+    """The table `share_accounts` with a complete copy in memory, and the leased executions under each account's key.
+
+    Only the core thread uses it. Invariants:
+
+    * `table` and the store differ only in the keys of `_unwritten`.
+    * `_resources` has at least the resource of each account. Further ones change no decision.
+    * `_held` agrees with the stored leases for the resources in `_counted`, and has no others. It is never stored, but
+      counted when it is first needed.
+    """
+
+    def __init__(
+        self, writer: Writer, catalog: Catalog, pools: WorkerPools, read: Callable[[Ints], ExecutionBatch]
+    ) -> None:
+        self._writer = writer
+        self._catalog = catalog
+        self.read = read
+        self.pools = pools
+        self.table = SortedTable(COLUMNS)
+        stored = b"".join(writer.cursor(writer.tables.share_accounts).iternext(keys=False))
+        records = arrays.unpack(stored).reshape(-1, 1 + COLUMNS)
+        positions = self.table.include(records[:, 0])
+        self.table.rows[positions] = records[:, 1:]
+        self._unwritten: list[Ints] = []
+        self._resources = self._resources_in_use()
+        # By key: the number of leased executions, and how many of them are RUNNING.
+        self._held = SortedTable(2)
+        self._counted: set[Resource] = set()
+
+    # --- for leases ---
+
+    def prepare(self, resource: Resource) -> None:
+        """Call it before reading or opening the resource's accounts, while leases and executions' states agree."""
+        if self.pools.take_moved():
+            self._held, self._counted = SortedTable(2), set()
+        self._resources.add(resource)
+        if resource not in self._counted and resource != Resource.RATE:
+            self._counted.add(resource)
+            for leased in self._all_leased():
+                self.hold(self._paths(resource, leased), 1, _is_running(leased))
+
+    def held(self, keys: Ints) -> Ints:
+        """Returns two columns: the leased executions under each key, and the RUNNING ones."""
+        return self._held.get(keys).T
+
+    def hold(self, paths: Ints, leased: Ints | int, running: Ints | int = 0) -> None:
+        """Adds to the results of `held`, for each column of `paths`."""
+        if len(self._held) > MAX_ACCOUNTS and 2 * np.count_nonzero(self._held.rows[:, 0]) < len(self._held):
+            self._held.remove(self._held.rows[:, 0] == 0)
+        changes = np.empty((paths.shape[1], 2), np.int64)
+        changes[:, 0], changes[:, 1] = leased, running
+        by_key = _ByKey(paths)
+        positions = self._held.include(by_key.keys)
+        self._held.rows[positions] += by_key.sums(changes)
+
+    def open(self, keys: Ints) -> Ints:
+        """Returns the positions in `table` of accounts that the caller will change. It must give each a weight."""
+        self._changed(keys)
+        return self.table.include(keys)
+
+    def restore(self, keys: Ints, before: Ints) -> None:
+        """Gives opened accounts their earlier rows back."""
+        self.table.rows[self.table.find(keys)] = before
+        self.table.remove(self.table.rows[:, WEIGHT] == 0)
+
+    def close_if_quiet(self, ledger: int, now_ms: int) -> None:
+        """Removes a ledger whose resource has been found to suffice, unless it was contended just now."""
+        (root,) = self.table.get(arrays.ints([ledger]))
+        if root[WEIGHT] and abs(now_ms - root[CHARGED_MS]) > QUIET_MS:
+            self._remove(self.table.rows[:, LEDGER] == ledger)
+
+    def trim(self, now_ms: int, *, ready: int, leased: int) -> None:
+        """Removes surplus accounts after a command, given the numbers of all ready and leased executions."""
+        if ready and len(self.table) <= MAX_ACCOUNTS:
+            return
+        charged_ms = self.table.rows[:, CHARGED_MS]
+        if not ready and (not leased or abs(now_ms - charged_ms.max()) > QUIET_MS):
+            self._remove(np.ones(len(charged_ms), np.bool_))
+        elif len(self.table) > MAX_ACCOUNTS:
+            # After a clock rewind, old charges lie in the future.
+            ages_ms = np.abs(now_ms - charged_ms)
+            self._remove(ages_ms >= np.sort(ages_ms)[MAX_ACCOUNTS * 3 // 4])
+
+    # --- for the start and the end of executions ---
+
+    def count_leased(self, leased: ExecutionBatch) -> None:
+        """Counts executions that have become LEASED. The batch must have their new sessions."""
+        for resource in self._counted:
+            self.hold(self._paths(resource, leased), 1)
+
+    def count_running(self, started: ExecutionBatch) -> None:
+        for resource in self._counted:
+            self.hold(self._paths(resource, started), 0, 1)
+
+    def settle(self, ended: ExecutionBatch, run_ms: Ints | None, now_ms: int) -> None:
+        """Corrects the charges of executions that are about to leave their lease blocks.
+
+        `run_ms` has the run times that their workers reported. Without a report, only RUNNING executions have used any
+        time. An execution has held its slot for the whole lease, unless its worker prefetches.
+        """
+        for resource in self._resources - {Resource.RATE}:
+            self.prepare(resource)
+            used_ms, is_running = now_ms - ended["leased_ms"], _is_running(ended)
+            if run_ms is not None and resource == Resource.WORKER_POOL:
+                used_ms = np.where(self.pools.prefetches(ended["session"]), run_ms, used_ms)
+            has_run = is_running if run_ms is None else np.ones(len(ended), np.int64)
+            used = np.minimum(np.maximum(used_ms, 1), LONGEST_MS) * has_run * PER_MS
+            self._settle(_ByKey(self._paths(resource, ended)), is_running, has_run, used)
+
+    def _settle(self, by_key: "_ByKey", is_running: Ints, has_run: Ints, used: Ints) -> None:
+        counts, samples, total = by_key.counts(), by_key.sums(has_run), by_key.sums(used)
+        positions = self._held.find(by_key.keys)
+        self._held.rows[positions, 0] = held = self._held.rows[positions, 0] - counts
+        self._held.rows[positions, 1] -= by_key.sums(is_running)
+        positions = self.table.find(by_key.keys)
+        found = self.table.rows.take(positions, axis=0)
+        cost, known = found[:, COST], found[:, SAMPLES]
+        new_cost = np.where(samples, (cost * known + total) // np.maximum(known + samples, 1), cost)
+        # Each execution that a lane holds has been charged the lane's COST, there and in all accounts above.
+        is_lane = (by_key.tiers() == ledgers.LANE) & (positions != 0)
+        corrections = np.zeros(len(used), np.int64)
+        corrections[by_key.examples()[is_lane]] = (total + held * new_cost - (held + counts) * cost)[is_lane]
+        found[:, USED] += by_key.sums(corrections) // np.maximum(found[:, WEIGHT], 1)
+        found[:, PEAK] = np.maximum(found[:, PEAK] - total // (8 * (held + counts)), by_key.maxima(used))
+        found[:, COST], found[:, SAMPLES] = new_cost, np.minimum(known + samples, _MOST_SAMPLES)
+        self.table.rows[positions] = found
+        self.table.rows[0] = 0
+        self._changed(by_key.keys[positions != 0])
+
+    def _paths(self, resource: Resource, leased: ExecutionBatch) -> Ints:
+        columns = self._catalog.columns(leased["profile"])
+        is_pool = resource == Resource.WORKER_POOL
+        ids = self.pools.of_executions(leased["session"], columns) if is_pool else columns[resource.name.lower()]
+        lanes, ranks = ledgers.lane_ids(columns["handler"], columns["namespace"]), LOWEST_RANK - columns["priority"]
+        return ledgers.paths(ledgers.ledgers_of(resource, ids), columns["queue"], ranks, columns["tenant"], lanes)
+
+    def _all_leased(self) -> Iterator[ExecutionBatch]:
+        blocks = self._writer.cursor(self._writer.tables.leases).iternext(keys=False)
+        ids = np.sort(arrays.unpack(b"".join([rows.LeaseRow.unpack(block).executions for block in blocks])))
+        return (self.read(ids[start : start + MAX_ACCOUNTS]) for start in range(0, len(ids), MAX_ACCOUNTS))
+
+    # --- storing ---
+
+    def _resources_in_use(self) -> set[Resource]:
+        return set(map(Resource, arrays.distinct(self.table.rows[1:, LEDGER] & RESOURCE_MASK).tolist()))
+
+    def _remove(self, is_unwanted: Mask) -> None:
+        self._changed(self.table.remove(is_unwanted))
+        self._resources = self._resources_in_use()
+        if not self._counted <= self._resources:
+            self._held, self._counted = SortedTable(2), set()
+
+    def _changed(self, keys: Ints) -> None:
+        self._unwritten.append(keys)
+        self._writer.defer(self._write)
+
+    def _write(self) -> None:
+        numbers, self._unwritten = arrays.distinct(np.concatenate(self._unwritten) >> ROW_BITS), []
+        starts = self.table.keys.searchsorted(numbers << ROW_BITS)
+        sizes = self.table.keys.searchsorted(numbers << ROW_BITS | (1 << ROW_BITS) - 1, "right") - starts
+        stops = sizes.cumsum()
+        positions = arrays.id_range(0, int(sizes.sum())) + (starts + sizes - stops).repeat(sizes)
+        packed = arrays.pack(np.column_stack((self.table.keys[positions], self.table.rows.take(positions, axis=0))))
+        offsets = (stops * (1 + COLUMNS) * arrays.STORED_INT.itemsize).tolist()
+        values = [packed[start:stop] for start, stop in zip([0, *offsets], offsets, strict=False)]
+        writer, table = self._writer, self._writer.tables.share_accounts
+        with writer.uncounted():
+            writer.put_many_noted(table, [*compress(arrays.as_keys(numbers), values)], filter(None, values))
+            writer.delete_many(table, [key for key, _ in writer.get_many(table, arrays.as_keys(numbers[sizes == 0]))])
+
+
+class _ByKey:
+    """Groups the columns of `ledgers.paths`. Arguments have an item for each column, and results one for each key."""
+
+    def __init__(self, paths: Ints) -> None:
+        # Nothing that is stored depends on the order of equal keys, so the faster, unstable sort will do.
+        self._order: Ints = paths.ravel().argsort()
+        self._width: int = paths.shape[1]
+        ordered = paths.ravel()[self._order]
+        self._starts, self._columns = arrays.run_starts(ordered), self._order % self._width
+        self.keys = ordered[self._starts]
+
+    def counts(self) -> Ints:
+        return arrays.run_lengths(self._starts, len(self._order))
+
+    def sums(self, values: Ints) -> Ints:
+        return np.add.reduceat(values.take(self._columns, axis=0), self._starts)
+
+    def maxima(self, values: Ints) -> Ints:
+        return np.maximum.reduceat(values[self._columns], self._starts)
+
+    def tiers(self) -> Ints:
+        return self._order[self._starts] // self._width
+
+    def examples(self) -> Ints:
+        """Returns any one of the columns that have the key."""
+        return self._columns[self._starts]
+
+
+def _is_running(leased: ExecutionBatch) -> Ints:
+    return arrays.ints(leased["status"] == int(ExecutionState.RUNNING))

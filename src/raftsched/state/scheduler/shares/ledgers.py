@@ -1,0 +1,56 @@
+"""Names ledgers and their accounts by 64-bit keys.
+
+A *ledger* is the tree of accounts for one resource: its root, and below that queues, priorities, tenants and lanes. A
+ledger's key is that of its root, and has the `Resource` in its lowest bits. A member's key is a hash of its parent's
+key, plus its own id. If two keys should ever collide, their members would merely share an account.
+"""
+
+from enum import IntEnum
+
+import numpy as np
+
+from raftsched.store.arrays import Ints
+
+RESOURCE_MASK = 7
+# The rows of the result of `paths`.
+ROOT, QUEUE, PRIORITY, TENANT, LANE, HANDLER = range(6)
+
+
+class Resource(IntEnum):
+    """What a ledger divides. The concurrency limits are named like the fields of a profile that they apply to."""
+
+    WORKER_POOL = 0
+    QUEUE = 1
+    TENANT = 2
+    HANDLER = 3
+    CONCURRENCY_KEY = 4
+    # The tokens of any rate limit. A token is not held, and all cost the same, so this ledger counts only starts.
+    RATE = 5
+
+
+def hashed(keys: Ints) -> Ints:
+    """Scatters keys over all 64 bits. The products overflow, which wraps around on every platform."""
+    keys = (keys + 1) * 0x5851_F42D_4C95_7F2D
+    return (keys ^ keys >> 29) * 0x2545_F491_4F6C_DD1D
+
+
+def ledgers_of(resource: Resource, ids: Ints) -> Ints:
+    return hashed(ids) & ~RESOURCE_MASK | int(resource)
+
+
+def lane_ids(handlers: Ints, namespaces: Ints) -> Ints:
+    return namespaces << 32 | handlers
+
+
+def handler_keys(ledgers: Ints, lanes: Ints) -> Ints:
+    """Returns the keys of the accounts that cover a handler across a whole ledger. They stand in for unknown lanes."""
+    return ledgers + lanes
+
+
+def paths(ledgers: Ints, queues: Ints, ranks: Ints, tenants: Ints, lanes: Ints) -> Ints:
+    """Returns the keys of all accounts that some executions count in, with a column for each execution."""
+    found = np.empty((HANDLER + 1, len(ledgers)), np.int64)
+    found[ROOT], found[HANDLER] = ledgers, handler_keys(ledgers, lanes)
+    for tier, ids in enumerate((queues, ranks, tenants, lanes), QUEUE):
+        found[tier] = hashed(found[tier - 1]) + ids
+    return found

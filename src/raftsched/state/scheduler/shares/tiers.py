@@ -1,0 +1,221 @@
+"""Divides a resource from the queues down to the lanes, and charges the result to the members' accounts."""
+
+from typing import NamedTuple
+
+import numpy as np
+
+from raftsched.state.scheduler.shares import ledgers, rule
+from raftsched.state.scheduler.shares.accounts import PER_MS, Accounts
+from raftsched.state.scheduler.shares.rule import WHOLE, Members
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints
+from raftsched.store.queues.account_rows import CHARGED_MS, CLOCK, COST, LEDGER, PEAK, SAMPLES, USED, WEIGHT
+
+# The highest priority weighs this many times as much as all lower ones together.
+HIGHEST_WEIGHT = 9
+# The COST of a handler that has not finished any execution.
+_GUESS = 1_000 * PER_MS
+# A member is ahead of its parent's CLOCK by at most this many of its longest executions for each slot; see `advance`.
+_MOST_AHEAD = 2
+
+
+class Lanes(NamedTuple):
+    """Competing lanes, as columns.
+
+    Those of one queue are adjacent, and so on down to the tenant. Ranks ascend, and so does `oldest` within a tenant.
+    """
+
+    queue: Ints
+    rank: Ints
+    tenant: Ints
+    # The tenant's weight.
+    weight: Ints
+    handler: Ints
+    namespace: Ints
+    # The number of ready executions, and the id of the first.
+    ready: Ints
+    oldest: Ints
+
+    def take(self, positions: Ints) -> "Lanes":
+        return Lanes._make([column[positions] for column in self])
+
+
+class _Tier:
+    """The members of one tier, with copies of their accounts. All arrays but `clocks` have an item for each member."""
+
+    def __init__(self, accounts: Accounts, parent_keys: Ints, clocks: Ints, parent: Ints, ids: Ints) -> None:
+        self.parent, self.starts, self.clocks = parent, arrays.run_starts(parent), clocks
+        self.keys = ledgers.hashed(parent_keys)[parent] + ids
+        self.rows = accounts.table.get(self.keys)
+        self.held, self.running = accounts.held(self.keys)
+        # How far the member's virtual time is ahead of its parent's clock.
+        self.lead = np.maximum(self.rows[:, USED] - clocks[parent], 0) * (self.rows[:, WEIGHT] != 0)
+        self.cost = _cost_or(self.rows, _GUESS)
+        self.weight = np.ones(len(ids), np.int64)
+        # What the member may use before its siblings are due.
+        self.head_start: Ints | int = 0
+
+    def divide(self, supply: Ints, wanted: Ints, slots_per_lease: int, ties: Ints | None = None) -> Ints:
+        """Applies the rule. Of two equal members, that with the lower number in `ties` wins."""
+        if len(self.parent) == len(wanted):
+            return np.minimum(supply, wanted)
+        used, step = self.lead - self.head_start, self.cost // self.weight
+        columns = self.weight, supply, self.held, self.running, used - used.min(), step
+        members = Members(self.parent, *columns, may_be_long=(self.cost >= _GUESS) & (self.rows[:, SAMPLES] == 0))
+        if ties is None:
+            return rule.divide(members, wanted, slots_per_lease)
+        order, counts = rule.ordered(self.parent, ties), np.empty(len(supply), np.int64)
+        counts[order] = rule.divide(members.take(order), wanted, slots_per_lease)
+        return counts
+
+    def advance(self, charges: Ints, longest: Ints, left: Ints) -> Ints:
+        """Charges the copied accounts, and returns the parents' new clocks. `left` counts the executions that wait.
+
+        A clock follows the member that is furthest behind. It moves further in two cases:
+
+        * Newcomers begin at the clock, so a steady supply of them would keep it still. When one leaves, its time is
+          therefore spread over all members.
+        * A member gets the whole slots of its share however far it is ahead, for example of one that a limit holds
+          back. The clock is dragged along, so that only recent time counts.
+        """
+        rows, starts = self.rows, self.starts
+        lead: Ints = self.lead + charges // self.weight
+        rows[:, USED], rows[:, COST], rows[:, WEIGHT] = self.clocks[self.parent] + lead, self.cost, self.weight
+        rows[:, PEAK] = peak = np.maximum(rows[:, PEAK], longest)
+        if len(starts) == len(lead):
+            return self.clocks + lead
+        spread = np.add.reduceat(charges * (left | self.lead == 0), starts) // np.add.reduceat(self.weight, starts)
+        dragged = self.lead - self.head_start - _MOST_AHEAD * (self.held + 1) * (peak // self.weight)
+        least = np.maximum(spread, np.maximum.reduceat(dragged, starts))
+        return self.clocks + arrays.ints(np.maximum(np.minimum.reduceat(lead, starts), least))
+
+
+class Division:
+    """One division of the resources of one or more ledgers: call `among_priorities`, `among_lanes` and `charge`.
+
+    The lanes come second because a lease looks up only those of the priorities that get something.
+    """
+
+    def __init__(self, accounts: Accounts, ledger_keys: Ints, slots_per_lease: int = WHOLE) -> None:
+        self._accounts = accounts
+        self._ledger_keys = ledger_keys
+        self._roots = accounts.table.get(ledger_keys)
+        self._slots_per_lease = slots_per_lease
+
+    def among_priorities(self, ledger: Ints, queue: Ints, rank: Ints, supply: Ints, wanted: Ints) -> Ints:
+        """Divides what is `wanted` of each ledger. The other arguments, and the result, have an item for each priority.
+
+        `ledger` has positions. The result may add up to less if a queue's highest priority runs out, because that
+        changes the weights. The caller then divides the rest anew.
+        """
+        firsts, parent = runs_of(ledger << 32 | queue)
+        self._ledger = ledger
+        self._queues = _Tier(self._accounts, self._ledger_keys, self._roots[:, CLOCK], ledger[firsts], queue[firsts])
+        self._priorities = tier = _Tier(self._accounts, self._queues.keys, self._queues.rows[:, CLOCK], parent, rank)
+        wanted = self._queues.divide(np.add.reduceat(supply, firsts), wanted, self._slots_per_lease)
+        if len(firsts) == len(rank):
+            return wanted
+        lower = arrays.run_lengths(firsts, len(rank)) - 1
+        tier.weight[firsts] = np.maximum(HIGHEST_WEIGHT * lower, 1)
+        # The highest priority has its nine tenths before the others' tenth, and not after it.
+        longest = np.maximum.reduceat(tier.cost, firsts)[parent]
+        tier.head_start = longest - longest // tier.weight
+        counts = tier.divide(supply, wanted, self._slots_per_lease)
+        if np.count_nonzero(runs_out := (counts[firsts] == supply[firsts]) & (lower > 1)):
+            highest = counts * (tier.weight > 1)
+            rest = wanted - counts[firsts]
+            rest = np.minimum(rest, counts[firsts] // HIGHEST_WEIGHT) * runs_out
+            tenths = tier.divide(supply * (tier.weight == 1), rest, self._slots_per_lease)
+            counts = np.where(runs_out[parent], highest + tenths, counts)
+        return counts
+
+    def among_lanes(self, priority: Ints, lanes: Lanes, supply: Ints, granted: Ints) -> Ints:
+        """Divides what each priority was `granted`. `priority` has its position for each lane."""
+        accounts, above = self._accounts, self._priorities
+        firsts, parent = runs_of(priority << 32 | lanes.tenant)
+        starts, of_tenant = runs_of(priority[firsts])
+        # The positions of the priorities that have lanes.
+        self._present = present = priority[firsts[starts]]
+        self._tenants = tenants = _Tier(
+            accounts, above.keys[present], above.rows[present, CLOCK], of_tenant, lanes.tenant[firsts]
+        )
+        ids = ledgers.lane_ids(lanes.handler, lanes.namespace)
+        self._lanes = tier = _Tier(accounts, tenants.keys, tenants.rows[:, CLOCK], parent, ids)
+        self._priority, self._columns = priority, lanes
+        self._handler_keys = ledgers.handler_keys(self._ledger_keys[self._ledger[priority]], ids)
+        if len(unknown := (tier.rows[:, COST] == 0).nonzero()[0]):
+            tier.cost[unknown] = _cost_or(accounts.table.get(self._handler_keys[unknown]), _GUESS)
+        tenants.weight = lanes.weight[firsts]
+        tenants.cost = _cost_or(tenants.rows, np.minimum.reduceat(tier.cost, firsts))
+        # Of two equal tenants, the one with the older execution wins. But a handler without any slot goes first, or a
+        # schedule would wait for the whole of a batch that has a tenant for each job.
+        ages = lanes.oldest - lanes.oldest.min()
+        ties = np.minimum.reduceat(ages + (ages.max() + 1) * (accounts.held(self._handler_keys)[0] > 0), firsts)
+        granted = tenants.divide(np.add.reduceat(supply, firsts), granted[present], self._slots_per_lease, ties)
+        return tier.divide(supply, granted, self._slots_per_lease)
+
+    def among(self, ledger: Ints, lanes: Lanes, supply: Ints, wanted: Ints) -> Ints:
+        """Makes both divisions. `ledger` ascends, and has a position for each lane."""
+        firsts, priority = runs_of((ledger << 32 | lanes.queue) << 8 | lanes.rank)
+        columns = ledger[firsts], lanes.queue[firsts], lanes.rank[firsts], np.add.reduceat(supply, firsts)
+        return self.among_lanes(priority, lanes, supply, self.among_priorities(*columns, wanted))
+
+    def charge(self, counts: Ints, now_ms: int) -> tuple[Ints, Ints]:
+        """Charges the executions that each lane has got in the end. Returns the arguments of `Accounts.restore`."""
+        lanes, tenants, priorities, queues = self._lanes, self._tenants, self._priorities, self._queues
+        totals = counts * lanes.cost, lanes.cost * (counts > 0), self._columns.ready - counts
+        tenants.rows[:, CLOCK] = lanes.advance(*totals)
+        priorities.rows[self._present, CLOCK] = tenants.advance(*(totals := _by_parent(lanes, *totals)))
+        of_priorities = np.zeros((len(totals), len(priorities.keys)), np.int64)
+        of_priorities[:, self._present] = _by_parent(tenants, *totals)
+        queues.rows[:, CLOCK] = priorities.advance(*of_priorities)
+        self._roots[:, CLOCK] = queues.advance(*_by_parent(priorities, *of_priorities))
+        return self._store(counts.nonzero()[0], now_ms)
+
+    def held_paths(self, counts: Ints) -> Ints:
+        """Returns `ledgers.paths` for the lanes whose count is not 0."""
+        lanes, ledger = self._columns, self._ledger_keys[self._ledger[self._priority]]
+        ids = ledgers.lane_ids(lanes.handler, lanes.namespace)
+        return ledgers.paths(*(one[counts > 0] for one in (ledger, lanes.queue, lanes.rank, lanes.tenant, ids)))
+
+    def _store(self, served: Ints, now_ms: int) -> tuple[Ints, Ints]:
+        """Writes back the accounts of these lanes, and of everything above them."""
+        table, priority = self._accounts.table, self._priority[served]
+        ledger = self._ledger[priority]
+        _, examples = np.unique(self._handler_keys[served], return_index=True)
+        handler_keys = self._handler_keys[served[examples]]
+        parts = [(handler_keys, table.get(handler_keys), ledger[examples])]
+        for all_keys, all_rows, positions in (
+            (self._ledger_keys, self._roots, ledger),
+            (self._queues.keys, self._queues.rows, self._priorities.parent[priority]),
+            (self._priorities.keys, self._priorities.rows, priority),
+            (self._tenants.keys, self._tenants.rows, self._lanes.parent[served]),
+            (self._lanes.keys, self._lanes.rows, served),
+        ):
+            firsts = arrays.run_starts(positions)
+            parts.append((all_keys[positions[firsts]], all_rows.take(positions[firsts], axis=0), ledger[firsts]))
+        keys, rows, ledger = map(np.concatenate, zip(*parts, strict=True))
+        rows[:, LEDGER], rows[:, CHARGED_MS] = self._ledger_keys[ledger], now_ms
+        rows[:, WEIGHT] = np.maximum(rows[:, WEIGHT], 1)
+        # The lanes of a handler's small and large payloads have one key. NumPy does not say which write would last.
+        distinct = arrays.last_positions(keys)
+        positions = self._accounts.open(keys := keys[distinct])
+        before = table.rows.take(positions, axis=0)
+        table.rows[positions] = rows.take(distinct, axis=0)
+        return keys, before
+
+
+def runs_of(values: Ints) -> tuple[Ints, Ints]:
+    """Returns where each run of equal values starts, and the number of each value's run."""
+    starts, numbers = arrays.run_starts(values), np.zeros(len(values), np.int64)
+    numbers[starts[1:]] = 1
+    return starts, numbers.cumsum()
+
+
+def _cost_or(rows: Ints, guess: Ints | int) -> Ints:
+    return np.where(rows[:, COST], rows[:, COST], guess)
+
+
+def _by_parent(tier: _Tier, charges: Ints, longest: Ints, left: Ints) -> tuple[Ints, Ints, Ints]:
+    starts = tier.starts
+    return np.add.reduceat(charges, starts), np.maximum.reduceat(longest, starts), np.add.reduceat(left, starts)

@@ -1,0 +1,57 @@
+"""A concurrency key is a lock: its executions start oldest first, and it earns them no share."""
+
+from functools import partial
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.store import keys
+from tests.unit.state.support.limits import counts
+from tests.unit.state.support.machines import QUEUE, Node, create_command
+from tests.unit.state.support.workers import open_with
+
+keyed = partial(create_command, concurrency_key="k", concurrency_limit=1)
+
+
+def run_all(node: Node, *queues: str) -> list[int]:
+    jobs, session = [], node.open_session(*queues)
+    while (leased := node.lease(session, 100, *queues)).jobs:
+        jobs += leased.jobs
+        node.ack(leased.token, leased.executions)
+    return jobs
+
+
+def test_the_order_holds_across_handlers_tenants_and_queues(node: Node) -> None:
+    node.batch(keyed(3), keyed(2, handler="g"), keyed(2, tenant="t"), keyed(2, queue="other"), keyed(1))
+    node.fire()
+    assert run_all(node, "other", QUEUE) == [*range(1, 11)]
+
+
+def test_the_order_holds_whichever_node_fires_first(node: Node) -> None:
+    node.do(keyed(keys.ADJACENT_IDS + 3))
+    node.fire(10, shards=[1])
+    node.fire(shards=[0])
+    assert run_all(node) == [*range(1, keys.ADJACENT_IDS + 4)]
+
+
+def test_a_job_waits_for_an_older_one_of_another_service_until_that_is_cancelled(node: Node) -> None:
+    node.batch(keyed(1, handler="update"), keyed(1, handler="delete"))
+    node.fire()
+    assert not node.lease(session := open_with(node, "delete")).jobs
+    assert node.machine.ready_handlers(QUEUE) == {"update", "delete"}
+    node.do(command_pb2.CancelJob(job=1))
+    assert node.lease(session).jobs == (2,)
+
+
+def test_a_released_job_keeps_its_place(node: Node) -> None:
+    node.batch(keyed(1), keyed(2, handler="g"))
+    node.fire()
+    leased = node.lease(node.open_session())
+    node.release(leased.token, leased.executions)
+    assert run_all(node) == [1, 2, 3]
+
+
+def test_a_key_for_each_job_earns_a_handler_nothing(node: Node) -> None:
+    node.batch(*[keyed(1, concurrency_key=f"k{number}") for number in range(50)], create_command(50, handler="g"))
+    node.fire()
+    leased = node.lease(node.open_session(), 10)
+    assert counts(node, leased) == {"h": 5, "g": 5}
+    assert leased.jobs[:5] == (1, 2, 3, 4, 5)

@@ -1,0 +1,185 @@
+"""How slot time and contended limits are divided among queues, priorities, tenants and handlers."""
+
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.scheduler import candidates
+from raftsched.state.scheduler.shares import accounts
+from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_TENANT
+from tests.unit.state.support.limits import counts, delete, put
+from tests.unit.state.support.machines import QUEUE, Node, replayed
+from tests.unit.state.support.slots import Worker, add_backlog
+from tests.unit.state.support.workers import open_with, settings_of
+
+
+def put_weight(node: Node, tenant: str, weight: int) -> None:
+    node.do(command_pb2.PutLimit(scope=LIMIT_SCOPE_TENANT, name=tenant, weight=weight))
+
+
+@pytest.mark.parametrize(
+    ("settings", "share", "slots", "prefetch"),
+    [
+        ({"queue": "other"}, 0.5, 3, 0),
+        ({"priority": 9}, 0.9, 4, 0),
+        ({"priority": 9}, 0.9, 4, 30),
+        ({"tenant": "other"}, 0.5, 1, 0),
+        ({"tenant": "heavy"}, 0.75, 5, 30),
+        ({"handler": "other"}, 0.5, 4, 30),
+    ],
+)
+def test_short_jobs_get_their_share_of_the_slot_time_beside_long_ones(
+    node: Node, settings: dict[str, Any], share: float, slots: int, prefetch: int
+) -> None:
+    put_weight(node, "heavy", 3)
+    add_backlog(node, "long", 100, 2_000)
+    add_backlog(node, "short", 700, 200, **settings)
+    worker = Worker(node, slots, QUEUE, "other", prefetch=prefetch)
+    worker.run(10_000)
+    used = worker.run(20_000)
+    assert used["short"] / slots == pytest.approx(share, abs=0.06)
+    assert sum(used.values()) == pytest.approx(slots)
+
+
+def test_prefetch_gives_jobs_of_unknown_length_no_more_than_their_slots(node: Node) -> None:
+    add_backlog(node, "long", 100, 3_600_000)
+    add_backlog(node, "short", 400, 100, tenant="other")
+    assert Worker(node, 8, prefetch=50).run(5_000) == {"long": 4, "short": 4}
+
+
+def test_with_equal_run_times_the_lower_priorities_share_a_tenth(node: Node) -> None:
+    for priority in (0, 2, 9):
+        add_backlog(node, str(priority), 60, 1_000, priority=priority)
+    (worker := Worker(node, 1)).run(40_000)
+    assert "".join(worker.starts) == ("9" * 18 + "20") * 2
+
+
+def test_lower_priorities_share_the_tenth_of_one_that_runs_out(node: Node) -> None:
+    for priority in (9, 5, 1):
+        node.create(180, priority=priority)
+    node.fire()
+    assert Counter(settings_of(node, node.lease(node.open_session(), 205), "priority")) == {9: 180, 5: 10 + 5, 1: 10}
+
+
+def test_weights_hold_however_the_slots_are_leased(node: Node) -> None:
+    for tenant, weight in (("a", 1), ("b", 5), ("c", 2), ("idle", 100)):
+        put_weight(node, tenant, weight)
+        node.create(2 if tenant == "idle" else 300, tenant=tenant)
+    node.fire()
+    session = node.open_session()
+    total = sum([counts(node, node.lease(session, size)) for size in (7, 100, 1, 14, 200)], Counter[str]())
+    assert total == {"a": 40, "b": 200, "c": 80, "idle": 2}
+
+
+def test_an_idle_tenant_saves_up_no_credit(node: Node) -> None:
+    add_backlog(node, "a", 100, 1_000, tenant="a")
+    add_backlog(node, "b", 1, 1_000, tenant="b")
+    (worker := Worker(node, 1)).run(30_000)
+    add_backlog(node, "b", 100, 1_000, tenant="b")
+    assert worker.run(4_000) == {"a": 0.5, "b": 0.5}
+
+
+def test_a_limited_tenant_saves_up_no_credit(node: Node) -> None:
+    put(node, LIMIT_SCOPE_TENANT, "a", concurrency=1)
+    for tenant in "ab":
+        add_backlog(node, tenant, 300, 1_000, tenant=tenant)
+    (worker := Worker(node, 5)).run(40_000)
+    delete(node, LIMIT_SCOPE_TENANT, "a")
+    worker.run(6_000)
+    assert worker.run(10_000) == {"a": 2.5, "b": 2.5}
+
+
+def test_the_slot_that_a_tenant_with_endless_jobs_leaves_is_shared(node: Node) -> None:
+    add_backlog(node, "endless", 3, 3_600_000, tenant="a")
+    (worker := Worker(node, 4)).run(1_000)
+    for tenant, run_ms in (("a", 3_600_000), ("b", 100), ("c", 1_000)):
+        add_backlog(node, tenant, 100, run_ms, tenant=tenant)
+    assert worker.run(10_000) == pytest.approx({"endless": 3, "b": 0.5, "c": 0.5}, abs=0.1)
+
+
+def test_slots_of_another_worker_pool_do_not_count(node: Node) -> None:
+    node.create(100, tenant="a", handler="elsewhere")
+    node.create(100, tenants="ab")
+    node.fire()
+    node.lease(open_with(node, "elsewhere"), 50)
+    assert counts(node, node.lease(open_with(node, "h"), 10)) == {"a": 5, "b": 5}
+
+
+@pytest.mark.parametrize("spare", [1, candidates.SPARE_TENANTS])
+def test_a_flood_of_new_tenants_starves_no_earlier_one(node: Node, monkeypatch: pytest.MonkeyPatch, spare: int) -> None:
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", spare)
+    add_backlog(node, "earlier", 50, 1_000, tenant="earlier")
+    worker = Worker(node, 1)
+    for number in range(50):
+        add_backlog(node, "new", 2, 1_000, tenants=[f"a{number}", f"b{number}"])
+        worker.run(1_000)
+    assert worker.starts.count("earlier") >= 3
+
+
+def test_a_lone_job_does_not_wait_for_a_batch_with_a_tenant_for_each_job(node: Node) -> None:
+    add_backlog(node, "slow", 1, 60_000)
+    add_backlog(node, "batch", 400, 100, tenants=[f"t{number}" for number in range(400)])
+    (worker := Worker(node, 4)).run(500)
+    add_backlog(node, "tick", 1, 1, tenant="cron", handler="other")
+    assert "tick" in worker.run(500)
+
+
+@pytest.mark.parametrize("slots", [4, 8])
+def test_a_limit_is_divided_whatever_else_its_tenants_run(node: Node, slots: int) -> None:
+    put(node, LIMIT_SCOPE_HANDLER, "h", concurrency=1)
+    add_backlog(node, "a", 100, 200, tenant="a")
+    add_backlog(node, "b", 100, 1_000, tenant="b")
+    add_backlog(node, "other", 200, 1_000, tenant="a", handler="other")
+    assert Worker(node, slots).run(20_000) == pytest.approx({"a": 0.5, "b": 0.5, "other": slots - 1}, abs=0.06)
+
+
+def test_a_rate_is_divided_by_starts(node: Node) -> None:
+    put(node, LIMIT_SCOPE_HANDLER, "h", rate_per_s=1)
+    put_weight(node, "long", 3)
+    add_backlog(node, "short", 50, 1, tenant="short")
+    add_backlog(node, "long", 50, 5_000, tenant="long")
+    worker = Worker(node, 10)
+    for _ in range(20):
+        worker.run(1_000)
+    assert Counter(worker.starts) == {"short": 5, "long": 15}
+
+
+@pytest.mark.parametrize("settings", [{"tenant": "limited"}, {"concurrency_key": "k", "concurrency_limit": 1}])
+def test_priorities_share_the_time_of_a_limit_or_key(node: Node, settings: dict[str, Any]) -> None:
+    put(node, LIMIT_SCOPE_TENANT, "limited", concurrency=1)
+    add_backlog(node, "low", 50, 1_000, **settings)
+    add_backlog(node, "high", 200, 300, priority=9, **settings)
+    assert Worker(node, 4).run(30_000) == pytest.approx({"high": 0.9, "low": 0.1}, abs=0.02)
+
+
+def test_accounts_are_bounded_and_end_with_the_backlog(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(accounts, "MAX_ACCOUNTS", 40)
+    add_backlog(node, "a", 100, 600, tenants=[f"t{number}" for number in range(50)])
+    (worker := Worker(node, 7, prefetch=3)).run(6_000)
+    assert 0 < len(node.machine._context.accounts.table) <= 40
+    other = replayed(node, tmp_path / "other", range(len(node.entries)))
+    assert other.dump() == node.dump()
+    other.machine.close()
+    worker.run(6_000)
+    assert node.table("share_accounts") == []
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_5])
+def test_leases_from_before_the_upgrade_count(node: Node, tmp_path: Path) -> None:
+    node.create(30, tenant="a")
+    node.fire()
+    node.lease(session := node.open_session(), 10)
+    node.create(30, tenant="b", concurrency_key="k", concurrency_limit=20)
+    node.fire()
+    for level in range(node.first_level, levels.FAIR_SHARES):
+        node.do(command_pb2.SetLevel(level=level + 1))
+    assert counts(node, node.lease(session, 14)) == {"a": 2, "b": 12}
+    other = replayed(node, tmp_path / "other", range(len(node.entries)))
+    assert (other.machine.digest, other.dump()) == (node.machine.digest, node.dump())
+    other.machine.close()
