@@ -4,15 +4,20 @@ Such a worker never counts as having room. It gets a probe before the other work
 handlers it gets what they leave.
 """
 
+import math
 from collections.abc import Callable, Container, Mapping
 
 from raftsched.dispatch.ports import MachineViews
-from raftsched.dispatch.stream_groups import Group
+from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.scheduler import ejected_offers
 from raftsched.state.scheduler.outliers import next_probe_ms
 from raftsched.store.queues.outlier_rows import Pool
 
+# A plan looks at this many streams of ejected workers, which take turns.
+EXAMINED_AT_ONCE = 16
+# Once a probe is overdue by _OVERDUE_MS, the other nodes leave its work for _LEFT_S, at most every _LEFT_EVERY_S.
+_OVERDUE_MS, _LEFT_S, _LEFT_EVERY_S = 1_000, 0.1, 3.0
 # Whether a time has come (0: now, None: unknown). It also has the planner woken at that time.
 IsDue = Callable[[int | None], bool]
 
@@ -46,3 +51,43 @@ def leftover(machine: MachineViews, session: int, group: Group, claimed: Mapping
         for queue in own
         if not machine.has_suspects() or is_due(machine.leasable_from_ms(session, queue))
     )
+
+
+class OverdueProbes:
+    """Makes this node leave work briefly to an ejected worker on another node.
+
+    Without a backlog, a node may lease each job before the other nodes learn of it. Their ejected workers would then
+    never get a probe, and so never recover.
+    """
+
+    def __init__(self, machine: MachineViews, streams: Mapping[int, Stream]) -> None:
+        self._machine = machine
+        # This node's streams by session. The planner changes it.
+        self._streams = streams
+        # For each pool, a session whose probe was overdue at the monotonic time `_searched_s`.
+        self._overdue: dict[Pool, int] = {}
+        self._searched_s = -math.inf
+        # When this node last began to leave work.
+        self._left_s = -math.inf
+
+    def left_until_s(self, group: Group, coming: Container[Pool], now_s: float) -> float:
+        """Returns the time before which the group should not lease, which is usually in the past."""
+        machine = self._machine
+        if now_s - self._searched_s >= _OVERDUE_MS / 1_000:
+            each = ((pool, session) for session, pools in machine.ejections.items() for pool in pools)
+            self._overdue, self._searched_s = dict(one for one in each if self._is_overdue(*one)), now_s
+        for pool, session in self._overdue.items():
+            if pool.queue in group.queues and pool.handler in group.handlers and self._is_overdue(pool, session):
+                handlers = ejected_offers.only(machine.handlers_of(session), pool.handler)
+                if pool in coming or machine.leasable(pool.queue, handlers):
+                    self._left_s = now_s if now_s - self._left_s >= _LEFT_EVERY_S else self._left_s
+                    return self._left_s + _LEFT_S
+        return -math.inf
+
+    def _is_overdue(self, pool: Pool, session: int) -> bool:
+        machine, stream = self._machine, self._streams.get(session)
+        if (ejection := machine.ejections.get(session, {}).get(pool)) is None or (stream and stream.limit > 0):
+            return False
+        due_ms = next_probe_ms(ejection, None)
+        has_free_slot = machine.occupancy.leased.get(session, 0) < machine.occupancy.slots.get(session, 0)
+        return has_free_slot and due_ms is not None and machine.now_ms - due_ms >= _OVERDUE_MS

@@ -79,6 +79,7 @@ class LeasePlanner:
         self._streams: dict[int, Stream] = {}
         self._newest_by_session: dict[int, Stream] = {}
         self._placement = Placement(machine, self._newest_by_session, clock.monotonic())
+        self._overdue_probes = ejected_streams.OverdueProbes(machine, self._newest_by_session)
         # The streams whose workers owe a response to a lease, each with its deadline, in the order of their leases.
         self._unconfirmed: OrderedDict[Stream, float] = OrderedDict()
         # The streams that the current plan must skip, because it leases for their `pooled` or their `whole`.
@@ -334,6 +335,8 @@ class LeasePlanner:
             if not (wanted := min(sum(by_queue.values()) + coming, group.guess)):
                 self._end_wait_if_done(group)
                 continue
+            if self._machine.ejections and self._leaves_probe(group, now_s):
+                continue
             if room.total <= 0 or len(proposals) >= COMMANDS_AT_ONCE:
                 room.is_full = True
                 break
@@ -365,16 +368,22 @@ class LeasePlanner:
             self._to_fire = 0
         return proposals
 
+    def _leaves_probe(self, group: Group, now_s: float) -> bool:
+        if (until_s := self._overdue_probes.left_until_s(group, self._coming, now_s)) > now_s:
+            self.due_s = min(self.due_s, until_s)
+        return until_s > now_s
+
     def _plan_ejected(
         self, groups: Sequence[Group], proposals: list[Proposal], claimed: dict[str, int], now_s: float
     ) -> None:
         """Adds the leases of ejected workers: probes before the planned leases, and all others after them."""
         machine, coming, self._coming = self._machine, self._coming, set()
-        most = len(proposals) + COMMANDS_AT_ONCE
         ejected = {one: group for group in groups for one in group.available if one.session in machine.ejections}
-        for stream in sorted(ejected, key=lambda one: one.apart.served_s if one.apart else -math.inf):
-            if len(proposals) == most:
-                return
+        if len(ejected) > ejected_streams.EXAMINED_AT_ONCE:
+            self.due_s = min(self.due_s, now_s + REFILL_WAIT_S)
+        examined = sorted(ejected, key=attrgetter("examined_s"))[: ejected_streams.EXAMINED_AT_ONCE]
+        for stream in sorted(examined, key=lambda one: one.apart.served_s if one.apart else -math.inf):
+            stream.examined_s = now_s
             if stream in self._skipped:
                 continue
             joined = ejected[stream]
@@ -394,7 +403,9 @@ class LeasePlanner:
             many = command_pb2.LeaseMany(queues=queues, payload_bytes_limit=PAYLOAD_BYTES_LIMIT, pooling=joined.pooling)
             self._add_share(many, stream, limit).probe = pool.handler if pool else ""
             deliver = partial(self._deliver, group, [stream], limit)
-            proposals.insert(0 if pool else most, Proposal(command_pb2.Command(lease_many=many), limit, deliver))
+            proposals.insert(
+                0 if pool else len(proposals), Proposal(command_pb2.Command(lease_many=many), limit, deliver)
+            )
 
     def _work(
         self, group: Group, by_queue: Mapping[str, int], wanted: int, coming: int, names: set[tuple[str, str]]

@@ -63,6 +63,8 @@ class Stream:
     unnamed_pool: SlotPool | None = None
     # While its worker is ejected: a group of its own, which paces its leases apart from those of `group`.
     apart: "Group | None" = None
+    # When a plan last looked for a lease of that group.
+    examined_s: float = -math.inf
     # The most executions and bytes that the connection can carry in the next lease (lease_pace.py).
     size_limit: int = LEASE_LIMIT
     bytes_limit: int = PAYLOAD_BYTES_LIMIT

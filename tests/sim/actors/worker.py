@@ -63,6 +63,8 @@ class SimWorker:
         self.number = number
         self.wall_offset_ms = 0
         self.misbehaves = self.is_up = self.is_stalled = False
+        # Whether each attempt fails at once.
+        self.is_broken = False
         # See `Settings.has_rare_calls`.
         self.makes_rare_calls = False
         # The access token, if any. See namespace_admin.py.
@@ -521,7 +523,7 @@ class SimWorker:
         if leased.handler == ONCE:
             self._handler_calls.do_once(leased, partial(self._done_once, leased))
             return
-        takes_us = duration_us(leased.handler, self._rng)
+        takes_us = MILLISECOND_US if self.is_broken else duration_us(leased.handler, self._rng)
         if takes_us > self._started_after_us:
             self._soon(self._started_after_us, partial(self._report_started, leased))
         self._soon(takes_us, partial(self._finish, leased))
@@ -546,6 +548,8 @@ class SimWorker:
             self._stop_all()
             return
         result = outcome(leased, self._rng, ended_ms=self._wall_ms, cluster_ms=self._cluster_ms())
+        if self.is_broken:
+            result.succeeded, result.error_class = False, "sim.Error"
         if result.succeeded:
             result.returned = result_of(leased.execution, leased.token)
         self._end_run(leased, succeeded=result.succeeded, snoozed=result.snoozes)

@@ -211,11 +211,15 @@ def test_few_jobs_of_a_trickle_are_probes_and_they_find_the_recovery(fleet: Flee
             fleet.skip(60_000)
 
     fleet.nodes = nodes
+    fleet.add(queues=["unused"])
     bad = fleet.add(always, slots=100)
+    trickle(4)
+    # With three nodes, this worker's node is the first to see each job.
     fleet.add()
-    trickle(30)
+    fleet.send(2, max_attempts=1)
+    trickle(26)
     assert fleet.blamed() == {bad.session}
-    assert fleet.dead_letters <= 5 + 4
+    assert fleet.dead_letters <= 6 + 4
     bad.fails = never
     trickle(20)
     assert not fleet.ejected()

@@ -152,13 +152,13 @@ def count_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequen
     spared = [
         at
         for at, (failure, settings, tenant, lease) in each
-        if _may_be_outage(settings, failure) and tally.add(settings, tenant, *lease)
+        if may_be_outage(settings, failure) and tally.add(settings, tenant, *lease)
     ]
     tally.store()
     return spared
 
 
-def _may_be_outage(settings: Profile, failure: Failure) -> bool:
+def may_be_outage(settings: Profile, failure: Failure) -> bool:
     if failure.permanent or CHILD_FAILED_CLASS in failure.classes:
         return False
     permanent = settings.message.non_retryable_errors

@@ -11,7 +11,6 @@ a window, on all replicas alike.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, partial
 from heapq import nsmallest
 from itertools import islice
 
@@ -19,9 +18,9 @@ import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
-from raftsched.model.retry import is_retryable
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.profile_columns import ProfileColumns, Traits
+from raftsched.state.rules.executions.failing_handlers import may_be_outage
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.outliers import FIRST_PROBE_MS, LONGEST_PROBE_MS, PROBE_SPACING
 from raftsched.store import arrays, keys, rows
@@ -51,11 +50,13 @@ _SAMPLED_WORKERS, _SAMPLED_BLOCKS = 8, 32
 
 
 def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> None:
-    """Counts failed attempts against their workers. An error that rules out a retry is the job's fault."""
-    if context.level < levels.OUTLIER_EJECTION or not (failed := ended.where(_are_retryable(context, ended, details))):
+    """Counts failed attempts against their workers."""
+    if context.level < levels.OUTLIER_EJECTION or not (
+        failed := ended.where(_may_blame_worker(context, ended, details))
+    ):
         return
     columns, outliers = context.catalog.columns(failed["profile"]), context.outliers
-    tenants, sessions = _tenants(columns), failed["session"]
+    tenants, sessions, running = _tenants(columns), failed["session"], _Running(context)
     for pool, in_pool in _by_pool(columns, sorted({*map(_pool_of, columns.counts)})):
         failing = []
         for session, positions in arrays.positions_by_value(sessions[in_pool]):
@@ -66,11 +67,11 @@ def note_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequenc
                     _note_failed_probes(context, session, pool, ejection, failed.take(own))
                 else:
                     failing += [(session, tenant, own) for tenant in over]
-        comparison = _Comparison(context, pool)
+        comparison = _Comparison(context, pool, running)
         for session, tenant, own in failing if outliers.windows.count < MAX_ROWS else ():
             if not outliers.ejections.get(session, pool) and comparison.may_eject(session, tenant):
                 outliers.set_ejection(session, pool, _new_ejection(context, tenant, failed.take(own)))
-        _readmit_majority(context, pool)
+        _readmit_majority(context, pool, _Comparison(context, pool, running))
 
 
 def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
@@ -116,7 +117,11 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
     if ejections := outliers.ejections.by_session.get(session):
         running = _Running(context)
         for pool, ejection in sorted(ejections.items()):
-            _review(context, session, pool, ejection, running)
+            if len(running.tenants([session], pool, ejection.leased_ms, now_ms - ejection.survival_ms)):
+                outliers.forget(session, pool)
+            elif session == min(outliers.ejections.by_pool[pool]):
+                # A review reads the whole pool, so only one of its ejected workers causes it.
+                _review(context, pool, running)
 
 
 def on_session_end(context: ApplyContext, session: int) -> None:
@@ -128,12 +133,14 @@ class _Running:
     """Samples what workers have leased, during one command."""
 
     def __init__(self, context: ApplyContext) -> None:
-        self._leases_of = cache(partial(_newest_leases, context))
+        self._context = context
+        self._leases: dict[int, Mapping[Pool, tuple[Ints, Ints]]] = {}
 
     def tenants(self, sessions: list[int], pool: Pool, from_ms: int = 0, until_ms: int = keys.MAX_MS) -> Ints:
         """Returns the tenants of the pool's unfinished attempts that were leased between the two times."""
+        self._leases |= {one: _newest_leases(self._context, one) for one in sessions if one not in self._leases}
         found = [arrays.ints([])]
-        for leased_ms, tenants in filter(None, [self._leases_of(session).get(pool) for session in sessions]):
+        for leased_ms, tenants in filter(None, [self._leases[session].get(pool) for session in sessions]):
             found.append(tenants[(from_ms <= leased_ms) & (leased_ms <= until_ms)])
         return np.concatenate(found)
 
@@ -141,10 +148,10 @@ class _Running:
 class _Comparison:
     """Compares workers with the rest of their pool. It caches its counts, so it is valid until windows change."""
 
-    def __init__(self, context: ApplyContext, pool: Pool, running: _Running | None = None) -> None:
+    def __init__(self, context: ApplyContext, pool: Pool, running: _Running) -> None:
         self._context = context
         self._pool = pool
-        self._running = running or _Running(context)
+        self._running = running
         self._healthy: dict[tuple[str, int, tuple[int, int]], list[int]] = {}
 
     def may_eject(self, session: int, tenant: int) -> bool:
@@ -184,13 +191,13 @@ class _Comparison:
         return bool(self.healthy(session, ejection.tenant, _FAILING if ejection.is_confirmed else _AFFECTED))
 
 
-def _are_retryable(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Mask:
-    """Returns which errors allow a retry, whether or not attempts are left."""
+def _may_blame_worker(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Mask:
+    """Returns which errors are neither permanent nor caused by a child job, whether or not attempts are left."""
     profiles = context.catalog.columns(ended["profile"]).settings()
     # Executions that failed together share these objects.
     cases = [*zip(map(id, profiles), map(id, details), strict=True)]
     known = {
-        case: not detail.permanent and is_retryable(detail.classes, profile.message.non_retryable_errors)
+        case: may_be_outage(profile, detail)
         for case, (profile, detail) in dict(zip(cases, zip(profiles, details, strict=True), strict=True)).items()
     }
     return np.array([*map(known.__getitem__, cases)], np.bool_)
@@ -241,24 +248,22 @@ def _note_own_success(context: ApplyContext, session: int, pool: Pool, ejection:
         outliers.set_ejection(session, pool, None)
 
 
-def _readmit_majority(context: ApplyContext, pool: Pool) -> None:
-    comparison = _Comparison(context, pool)
+def _readmit_majority(context: ApplyContext, pool: Pool, comparison: _Comparison) -> None:
     for session, ejection in sorted(context.outliers.ejections.by_pool.get(pool, {}).items()):
         if not comparison.is_minority(session, ejection):
             context.outliers.set_ejection(session, pool, None)
 
 
-def _review(context: ApplyContext, session: int, pool: Pool, ejection: Ejection, running: _Running) -> None:
-    """Checks an ejection against the pool's current members, and against attempts that have run for long."""
+def _review(context: ApplyContext, pool: Pool, running: _Running) -> None:
+    """Checks a pool's ejections against its current members, and against the attempts that those have run for long."""
     outliers, comparison = context.outliers, _Comparison(context, pool, running)
-    until_ms = context.now_ms - ejection.survival_ms
-    if len(running.tenants([session], pool, ejection.leased_ms, until_ms)):
-        outliers.forget(session, pool)
-    elif not comparison.is_minority(session, ejection):
-        outliers.set_ejection(session, pool, None)
-    elif not ejection.others_succeed:
+    _readmit_majority(context, pool, comparison)
+    unproven = sorted(item for item in outliers.ejections.by_pool.get(pool, {}).items() if not item[1].others_succeed)
+    first = context.index % max(1, len(unproven))
+    for session, ejection in (unproven[first:] + unproven[:first])[:_SAMPLED_WORKERS]:
         others = comparison.healthy(session, ejection.tenant, _AFFECTED)
-        if _includes(running.tenants(others, pool, ejection.leased_ms - _SAME_BURST_MS, until_ms), ejection.tenant):
+        from_ms, until_ms = ejection.leased_ms - _SAME_BURST_MS, context.now_ms - ejection.survival_ms
+        if _includes(running.tenants(others, pool, from_ms, until_ms), ejection.tenant):
             outliers.set_ejection(session, pool, ejection._replace(others_succeed=True))
         elif not comparison.may_eject(session, ejection.tenant):
             outliers.set_ejection(session, pool, None)
@@ -281,7 +286,9 @@ def _exceeds(window: Window | None, threshold: tuple[int, int]) -> bool:
     if window is None:
         return False
     failures, percent = threshold
-    return window.failures >= failures * _ONE and 100 * window.failures >= percent * sum(window[:2])
+    return window.failures >= failures * _ONE and 100 * window.failures >= percent * (
+        window.failures + window.successes
+    )
 
 
 def _is_outdated(window: Window, now_ms: int) -> bool:
