@@ -282,6 +282,25 @@ def test_a_handler_that_is_flaky_everywhere_blames_nobody(fleet: Fleet, share: f
     assert not fleet.ever_blamed | fleet.ejected()
 
 
+def test_the_failures_in_each_large_report_do_not_eject_a_worker_again_and_again(fleet: Fleet) -> None:
+    fleet.run_ms, draw = STEP_MS, random.Random(1).random
+    fleet.add()
+    fleet.add(lambda _job: draw() < 0.2, slots=50)
+    fleet.send(1_000)
+    fleet.run(1)
+    fleet.ever_ejected.clear()
+    fleet.run(1)
+    assert not fleet.ever_ejected
+
+
+def test_stray_failures_are_forgotten_after_a_few_successes(fleet: Fleet) -> None:
+    fleet.add(lambda job: job.max_attempts == 1)
+    fleet.send(2, max_attempts=1)
+    fleet.send(4)
+    fleet.run(1)
+    assert not [*outlier_rows.read_windows(fleet.node.machine.view())]
+
+
 @pytest.mark.parametrize(
     "failure", [{"permanent": True}, {"snooze": True, "retry_after_ms": 1_000}, {"error_classes": ["BadInput"]}]
 )

@@ -83,10 +83,7 @@ def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     for pool, in_pool in _by_pool(columns, sorted(watched.keys() & map(_pool_of, columns.counts))):
         counts = arrays.counts_by_value(sessions[in_pool])
         for session in sorted(counts.keys() & watched[pool].keys()):
-            more = counts[session] * _ONE
-            each = watched[pool][session].items()
-            windows = {tenant: Window(one.failures, one.successes + more, one.failed_ms) for tenant, one in each}
-            outliers.set_windows(session, pool, windows)
+            outliers.set_windows(session, pool, _with_successes(watched[pool][session], counts[session] * _ONE))
         for session, ejection in sorted(outliers.ejections.by_pool.get(pool, {}).items()):
             if session in counts:
                 newest = int(succeeded["token"][in_pool][sessions[in_pool] == session].max())
@@ -118,7 +115,7 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
         running = _Running(context)
         for pool, ejection in sorted(ejections.items()):
             if len(running.tenants([session], pool, ejection.leased_ms, now_ms - ejection.survival_ms)):
-                outliers.forget(session, pool)
+                _recover(context, session, pool, ejection)
             elif session == min(outliers.ejections.by_pool[pool]):
                 # A review reads the whole pool, so only one of its ejected workers causes it.
                 _review(context, pool, running)
@@ -213,9 +210,19 @@ def _count_failures(context: ApplyContext, session: int, pool: Pool, tenants: In
     for key, more in added.items():
         failures, successes = windows[key].failures + more, windows[key].successes
         total = max(_WINDOW_SIZE, failures + successes)
-        windows[key] = Window(failures * _WINDOW_SIZE // total, successes * _WINDOW_SIZE // total, context.now_ms)
+        scaled = failures * _WINDOW_SIZE // total
+        windows[key] = Window(scaled, min(successes, _WINDOW_SIZE - scaled), context.now_ms)
     context.outliers.set_windows(session, pool, windows)
     return [key for key in added if _exceeds(windows[key], _FAILING)]
+
+
+def _with_successes(windows: Mapping[int, Window], more: int) -> dict[int, Window]:
+    """Adds successes. Drops the windows of a few stray failures, so that those cause no work for each success."""
+    return {
+        tenant: Window(failures, successes + more, failed_ms)
+        for tenant, (failures, successes, failed_ms) in windows.items()
+        if failures >= _FAILING[0] * _ONE or failures + successes >= _WINDOW_SIZE or successes + more < 2 * failures
+    }
 
 
 def _new_ejection(context: ApplyContext, tenant: int, failed: ExecutionBatch) -> Ejection:
@@ -243,9 +250,20 @@ def _note_own_success(context: ApplyContext, session: int, pool: Pool, ejection:
     """A probe's success ends the ejection. An older attempt may have begun before the fault, so it proves less."""
     outliers = context.outliers
     if token > ejection.token:
-        outliers.forget(session, pool)
+        _recover(context, session, pool, ejection)
     elif not (ejection.failed_probes or _exceeds(outliers.windows.by_pool[pool][session][ejection.tenant], _FAILING)):
         outliers.set_ejection(session, pool, None)
+
+
+def _recover(context: ApplyContext, session: int, pool: Pool, ejection: Ejection) -> None:
+    """Ends an ejection. If it was brief, the worker's windows stay open and begin with successes.
+
+    The cause was then probably one large report, whose successes came before any window could count them. Without a
+    window, the next such report would eject the worker again.
+    """
+    tenants = () if ejection.is_lasting else context.outliers.windows.by_pool[pool][session]
+    context.outliers.set_ejection(session, pool, None)
+    context.outliers.set_windows(session, pool, dict.fromkeys(tenants, Window(0, _WINDOW_SIZE, context.now_ms)))
 
 
 def _readmit_majority(context: ApplyContext, pool: Pool, comparison: _Comparison) -> None:
